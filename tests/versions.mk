@@ -16,7 +16,7 @@ version-%: export FENCELOCK_TEST_TIER := quick
 version-%: export FENCELOCK_NODE_MODULE := test.node
 fetch-version = tests/scripts/tools.sh conda $(VERSION_FOLDER) $(1)=$*
 
-conformance = $(SERVERS) $(1) cargo test $(CRATES) --test conformance -- '[$(1)]'
+conformance = $(SERVERS) $(1) cargo test $(CRATES) --test conformance -- --include-ignored '[$(1)]'
 # Runs the conformance cases of a backend, and kills its primary: $(call try-server,BACKEND,TEST)
 define try-server
 	$(conformance)
@@ -73,7 +73,7 @@ version-django-%:
 version-node-%:
 	$(call fetch-version,nodejs)
 	@mkdir -p $(REPORTS)
-	PATH="$(VERSION_FOLDER)/bin:$$PATH" $(SERVERS) redis,postgresql bindings/node/tests/run.sh \
+	cd bindings/node && PATH="$(VERSION_FOLDER)/bin:$$PATH" $(SERVERS) redis,postgresql npm test -- \
 		--test-reporter=junit --test-reporter-destination=$(REPORTS)/node.xml
 
 # The binding's own tests need Java 17, so this uses the starter's tests, on a fitting Spring Boot.

@@ -129,49 +129,58 @@ fn redis_url() -> String {
 }
 
 #[test]
-fn g9_a_child_touches_nothing_of_its_parent_memory() {
+#[ignore = "slow: make test-core"]
+fn g9_a_child_touches_nothing_of_its_parent_memory_slow() {
     a_child_touches_nothing_of_its_parent("memory:");
 }
 
 #[test]
-fn g9_a_child_touches_nothing_of_its_parent_file() {
+#[ignore = "slow: make test-core"]
+fn g9_a_child_touches_nothing_of_its_parent_file_slow() {
     let directory = tempfile::tempdir().unwrap();
     a_child_touches_nothing_of_its_parent(&format!("file://{}/l", directory.path().display()));
 }
 
 #[test]
-fn g9_a_child_touches_nothing_of_its_parent_redis() {
+#[ignore = "slow: make test-core"]
+fn g9_a_child_touches_nothing_of_its_parent_redis_slow() {
     a_child_touches_nothing_of_its_parent(&redis_url());
 }
 
 #[test]
-fn g9_a_child_touches_nothing_of_its_parent_mongodb() {
+#[ignore = "slow: make test-core"]
+fn g9_a_child_touches_nothing_of_its_parent_mongodb_slow() {
     a_child_touches_nothing_of_its_parent(&mongodb_url("parent"));
 }
 
 #[test]
-fn g9_a_child_touches_nothing_of_its_parent_zookeeper() {
+#[ignore = "slow: make test-core"]
+fn g9_a_child_touches_nothing_of_its_parent_zookeeper_slow() {
     a_child_touches_nothing_of_its_parent(&zookeeper_url("parent"));
 }
 
 #[test]
-fn g9_clients_work_in_the_child_file() {
+#[ignore = "slow: make test-core"]
+fn g9_clients_work_in_the_child_file_slow() {
     let directory = tempfile::tempdir().unwrap();
     clients_work_in_the_child(&format!("file://{}/l", directory.path().display()));
 }
 
 #[test]
-fn g9_clients_work_in_the_child_redis() {
+#[ignore = "slow: make test-core"]
+fn g9_clients_work_in_the_child_redis_slow() {
     clients_work_in_the_child(&redis_url());
 }
 
 #[test]
-fn g9_clients_work_in_the_child_mongodb() {
+#[ignore = "slow: make test-core"]
+fn g9_clients_work_in_the_child_mongodb_slow() {
     clients_work_in_the_child(&mongodb_url("child"));
 }
 
 #[test]
-fn g9_clients_in_the_child_are_rejected_at_once_zookeeper() {
+#[ignore = "slow: make test-core"]
+fn g9_clients_in_the_child_are_rejected_at_once_zookeeper_slow() {
     clients_in_the_child_are_rejected_at_once(&zookeeper_url("child"));
 }
 
@@ -182,7 +191,8 @@ impl HandleTarget for Number {
 }
 
 #[test]
-fn g9_handles_of_the_parent_are_rejected_in_a_child() {
+#[ignore = "slow: make test-core"]
+fn g9_handles_of_the_parent_are_rejected_in_a_child_slow() {
     let parents = handles::add(Arc::new(Number(1))).unwrap();
     let succeeded = in_child(|| {
         assert_eq!(

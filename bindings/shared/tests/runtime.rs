@@ -7,6 +7,7 @@ use fencelock_shared::operation::wait;
 use fencelock_shared::{CancelToken, OpenClient, Runtime, runtime};
 
 #[test]
+#[ignore = "slow: make test-core"]
 fn g7_exit_releases_leases_ends_waits_and_rejects_new_work_slow() {
     let connect =
         || wait(OpenClient::connect(Some("memory:exit".to_owned()), ClientOptions::new()));

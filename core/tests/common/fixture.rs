@@ -127,20 +127,20 @@ impl Fixture {
 
 /// Runs each test on each backend that this build has.
 macro_rules! on_each_backend {
-    ($($test:ident),* $(,)?) => {
+    ($($(#[$slow:meta])? $test:ident),* $(,)?) => {
         #[cfg(feature = "memory")]
-        crate::common::on_backend!(memory, $($test),*);
-        crate::common::on_shared_backends!(all: $($test),*);
+        crate::common::on_backend!(memory, $($(#[$slow])? $test),*);
+        crate::common::on_shared_backends!(all: $($(#[$slow])? $test),*);
     };
 }
 pub(crate) use on_each_backend;
 
 /// Runs each test on each backend that several processes can share: all except `memory:`.
 macro_rules! between_processes {
-    ($($test:ident),* $(,)?) => {
+    ($($(#[$slow:meta])? $test:ident),* $(,)?) => {
         mod between_processes {
             use super::{$($test),*};
-            crate::common::on_shared_backends!(all: $($test),*);
+            crate::common::on_shared_backends!(all: $($(#[$slow])? $test),*);
         }
     };
 }
@@ -149,18 +149,18 @@ pub(crate) use between_processes;
 /// Runs timed tests on each backend except one Redis and the quorum. There, `tests/sim` checks the
 /// same on virtual time.
 macro_rules! unless_simulated {
-    (between_processes: $($test:ident),* $(,)?) => {
+    (between_processes: $($(#[$slow:meta])? $test:ident),* $(,)?) => {
         mod unsimulated_between_processes {
             use super::{$($test),*};
-            crate::common::on_shared_backends!(unsimulated: $($test),*);
+            crate::common::on_shared_backends!(unsimulated: $($(#[$slow])? $test),*);
         }
     };
-    ($($test:ident),* $(,)?) => {
+    ($($(#[$slow:meta])? $test:ident),* $(,)?) => {
         mod unsimulated {
             use super::{$($test),*};
             #[cfg(feature = "memory")]
-            crate::common::on_backend!(memory, $($test),*);
-            crate::common::on_shared_backends!(unsimulated: $($test),*);
+            crate::common::on_backend!(memory, $($(#[$slow])? $test),*);
+            crate::common::on_shared_backends!(unsimulated: $($(#[$slow])? $test),*);
         }
     };
 }
@@ -168,38 +168,48 @@ pub(crate) use unless_simulated;
 
 /// Makes a module for each backend except `memory:`, with or without the simulated ones.
 macro_rules! on_shared_backends {
-    (all: $($test:ident),*) => {
+    (all: $($(#[$slow:meta])? $test:ident),*) => {
         #[cfg(feature = "redis")]
-        crate::common::on_backend!(redis, $($test),*);
+        crate::common::on_server!(redis as redis, $($test),*);
         #[cfg(feature = "redis")]
-        crate::common::on_backend!(quorum as quorum_slow, $($test),*);
-        crate::common::on_shared_backends!(unsimulated: $($test),*);
+        crate::common::on_server!(quorum as quorum_slow, $($test),*);
+        crate::common::on_shared_backends!(unsimulated: $($(#[$slow])? $test),*);
     };
-    (unsimulated: $($test:ident),*) => {
+    (unsimulated: $($(#[$slow:meta])? $test:ident),*) => {
         #[cfg(feature = "file")]
-        crate::common::on_backend!(file, $($test),*);
+        crate::common::on_backend!(file, $($(#[$slow])? $test),*);
         #[cfg(feature = "redis")]
-        crate::common::on_backend!(cluster as cluster_slow, $($test),*);
+        crate::common::on_server!(cluster as cluster_slow, $($test),*);
         #[cfg(feature = "mongodb")]
-        crate::common::on_backend!(mongodb, $($test),*);
+        crate::common::on_server!(mongodb as mongodb, $($test),*);
         #[cfg(feature = "zookeeper")]
-        crate::common::on_backend!(zookeeper, $($test),*);
+        crate::common::on_server!(zookeeper as zookeeper, $($test),*);
     };
 }
 pub(crate) use on_shared_backends;
 
-/// Makes a module that runs the tests on one backend.
-///
-/// A cluster and a quorum are in the slow tier, because their clients have short, fixed timeouts.
+/// Makes a module that runs the tests on one backend without a server.
 macro_rules! on_backend {
-    ($backend:ident, $($test:ident),*) => {
-        crate::common::on_backend!($backend as $backend, $($test),*);
-    };
-    ($backend:ident as $module:ident, $($test:ident),*) => {
-        mod $module {
+    ($backend:ident, $($(#[$slow:meta])? $test:ident),*) => {
+        mod $backend {
             $(#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            $(#[$slow])?
             async fn $test() { super::$test(crate::common::Fixture::$backend()).await })*
         }
     };
 }
 pub(crate) use on_backend;
+
+/// Makes a module that runs the tests on one backend with servers.
+///
+/// A cluster and a quorum are in the slow tier, because their clients have short, fixed timeouts.
+macro_rules! on_server {
+    ($backend:ident as $module:ident, $($test:ident),*) => {
+        mod $module {
+            $(#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            #[ignore = "needs a server: make test-core"]
+            async fn $test() { super::$test(crate::common::Fixture::$backend()).await })*
+        }
+    };
+}
+pub(crate) use on_server;

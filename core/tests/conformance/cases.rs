@@ -17,10 +17,15 @@ pub(crate) struct Case {
     pub(crate) steps: Vec<Object>,
 }
 
-/// Reads all cases. Panics if a case file doesn't follow the README.
+/// Reads the tier's cases. Panics if a case file doesn't follow the README.
 pub(crate) fn read() -> Vec<Case> {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/conformance/cases.py");
-    let printed = Command::new(script).arg("rust").stderr(Stdio::inherit()).output();
+    let tier = std::env::var("FENCELOCK_TEST_TIER").unwrap_or_else(|_| "quick".to_owned());
+    let printed = Command::new(script)
+        .arg("rust")
+        .env("FENCELOCK_TEST_TIER", tier)
+        .stderr(Stdio::inherit())
+        .output();
     let cases: Vec<Object> =
         serde_json::from_slice(&printed.expect("python3").stdout).expect("JSON");
     let case = |mut case: Object| Case {

@@ -12,7 +12,7 @@ mod values;
 
 #[cfg(feature = "redis")]
 use fencelock_testkit::redis::RedisServer;
-use libtest_mimic::{Arguments, Trial};
+use libtest_mimic::{Arguments, Completion, Trial};
 
 use crate::backends::is_built_in;
 use crate::cases::Case;
@@ -27,8 +27,9 @@ fn main() {
     });
     let cases: Vec<_> = cases.collect();
     #[cfg(feature = "redis")]
-    let (cases, servers) = with_quorum(cases);
-    let conclusion = libtest_mimic::run(&arguments, cases.into_iter().map(trial).collect());
+    let (cases, servers) = with_quorum(cases, &arguments);
+    let trials = cases.into_iter().map(|case| trial(case, &arguments)).collect();
+    let conclusion = libtest_mimic::run(&arguments, trials);
     #[cfg(feature = "redis")]
     drop(servers);
     conclusion.exit();
@@ -38,8 +39,9 @@ fn main() {
 ///
 /// A quorum has no readers, no semaphores, and no order between clients.
 #[cfg(feature = "redis")]
-fn with_quorum(mut cases: Vec<Case>) -> (Vec<Case>, Vec<RedisServer>) {
-    let servers: Vec<_> = (0..3).map(|_| RedisServer::start()).collect();
+fn with_quorum(mut cases: Vec<Case>, arguments: &Arguments) -> (Vec<Case>, Vec<RedisServer>) {
+    let count = if arguments.ignored || arguments.include_ignored { 3 } else { 0 };
+    let servers: Vec<_> = (0..count).map(|_| RedisServer::start()).collect();
     let hosts: Vec<_> = servers.iter().map(RedisServer::host).collect();
     let url = format!("redis-quorum://{}/?fl.longest_ttl_ms=86400000", hosts.join(","));
     let name_on = |case: &Case, backend| case.name.replace("[redis]", backend);
@@ -74,12 +76,18 @@ fn retry_inspect(mut step: cases::Object) -> cases::Object {
     step
 }
 
-fn trial(case: Case) -> Trial {
-    match case.skip.clone() {
-        None => Trial::test(case.name.clone(), move || run(&case).map_err(Into::into)),
-        Some(why) => Trial::test(case.name, || Err("this language cannot express it".into()))
-            .with_kind(why)
-            .with_ignored_flag(true),
+fn trial(case: Case, arguments: &Arguments) -> Trial {
+    if let Some(reason) = case.skip {
+        // Rust can't express this case, so even `--include-ignored` skips it.
+        return Trial::ignorable_test(case.name, || Ok(Completion::ignored_with(reason)));
+    }
+    let needs_server = !["memory", "file"].contains(&case.backend.as_str());
+    let trial = Trial::test(case.name.clone(), move || run(&case).map_err(Into::into))
+        .with_ignored_flag(needs_server);
+    if arguments.is_ignored(&trial) {
+        trial.with_kind("needs a server: make test-core")
+    } else {
+        trial
     }
 }
 

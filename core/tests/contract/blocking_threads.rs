@@ -19,6 +19,7 @@ fn acquire(client: &Client, name: &str, ttl: Duration) -> Lease {
 }
 
 #[test]
+#[ignore = "slow: make test-core"]
 fn g1_many_threads_exclude_each_other_and_none_starves_slow() {
     let server = RedisServer::start();
     let client = Client::connect_with(&server.url(), long_timeouts()).unwrap();
@@ -42,6 +43,7 @@ fn g1_many_threads_exclude_each_other_and_none_starves_slow() {
 }
 
 #[test]
+#[ignore = "slow: make test-core"]
 fn g2_a_lease_survives_constant_calls_silence_and_rare_calls_slow() {
     let server = RedisServer::start();
     let client = Client::connect(&server.url()).unwrap();
@@ -57,6 +59,7 @@ fn g2_a_lease_survives_constant_calls_silence_and_rare_calls_slow() {
 }
 
 #[test]
+#[ignore = "slow: make test-core"]
 fn g2_blocked_threads_survive_broken_connections_slow() {
     let server = RedisServer::start();
     let client = Client::connect(&server.url()).unwrap();
@@ -79,6 +82,7 @@ fn g2_blocked_threads_survive_broken_connections_slow() {
 }
 
 #[test]
+#[ignore = "slow: make test-core"]
 fn g4_a_blocked_thread_wakes_up_for_its_turn_its_time_limit_and_a_closed_client_slow() {
     let server = RedisServer::start();
     let client = Client::connect(&server.url()).unwrap();
@@ -107,6 +111,7 @@ fn g4_a_blocked_thread_wakes_up_for_its_turn_its_time_limit_and_a_closed_client_
 
 #[cfg(target_os = "linux")]
 #[test]
+#[ignore = "needs a server: make test-core"]
 fn idle_threads_keep_no_descriptor() {
     const THREADS: usize = 300;
     let eventfds = || {
@@ -134,6 +139,7 @@ fn idle_threads_keep_no_descriptor() {
 /// wait as often.
 #[cfg(target_os = "linux")]
 #[test]
+#[ignore = "slow: make test-core"]
 fn an_uncontended_cycle_of_a_blocked_thread_wakes_no_other_thread_slow() {
     let server = RedisServer::start();
     let mut process = crate::common::OtherProcess::start(&server.url());

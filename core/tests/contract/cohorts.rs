@@ -30,6 +30,7 @@ between_processes!(
     g3_a_forced_release_ends_the_successor_and_skips_its_block,
     g5_a_lone_caller_waits_for_two_turns_of_a_crowd_at_most,
     g4_a_successor_that_is_never_polled_blocks_no_other,
+    #[ignore = "slow: make test-core"]
     g2_a_successor_is_renewed_until_its_own_max_hold_slow,
     g12_a_successor_travels_and_its_cohort_waits,
     a_first_caller_that_waits_again_is_no_deadlock,

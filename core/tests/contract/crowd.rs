@@ -17,11 +17,16 @@ on_each_backend!(
     g7_close_ends_local_waits,
     g5_each_of_many_clients_gets_its_turns,
     a_crowd_on_many_names_is_served,
+    #[ignore = "slow: make test-core"]
     a_backlog_of_first_requests_holds_up_no_release_slow,
     a_deadlock_behind_a_crowd_is_found_by_its_own_client,
+    #[ignore = "slow: make test-core"]
     g5_the_readers_of_a_client_enter_before_a_later_writer_slow,
+    #[ignore = "slow: make test-core"]
     g4_400_readers_behind_a_writer_are_all_served_slow,
+    #[ignore = "slow: make test-core"]
     a_burst_of_short_calls_gets_all_free_names_slow,
+    #[ignore = "slow: make test-core"]
     g4_waiters_that_are_never_polled_block_no_other_slow,
 );
 

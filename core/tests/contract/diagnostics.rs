@@ -9,9 +9,12 @@ use crate::common::{
 };
 
 on_each_backend!(
+    #[ignore = "slow: make test-core"]
     a_timeout_names_the_holder_and_the_queue_position_slow,
     a_single_attempt_names_the_holder,
+    #[ignore = "slow: make test-core"]
     stats_count_waits_and_leases_slow,
+    #[ignore = "slow: make test-core"]
     a_deadlock_names_the_tasks_that_wait_for_each_other_slow,
 );
 

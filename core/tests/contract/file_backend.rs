@@ -141,6 +141,7 @@ async fn g4_a_process_that_is_stopped_during_an_update_blocks_only_that_name() {
 
 /// The file of a name outgrows one page, so it is written in another way.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: make test-core"]
 async fn g5_a_queue_longer_than_a_page_is_served_in_order_slow() {
     let fixture = Fixture::file();
     let client = fixture.client().await;
@@ -162,6 +163,7 @@ async fn g5_a_queue_longer_than_a_page_is_served_in_order_slow() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: make test-core"]
 async fn five_thousand_names_need_no_descriptor_each_slow() {
     let fixture = Fixture::file();
     let client = fixture.client().await;
@@ -177,6 +179,7 @@ async fn five_thousand_names_need_no_descriptor_each_slow() {
 }
 
 #[test]
+#[ignore = "slow: make test-core"]
 fn idle_waiters_do_not_spin_slow() {
     // Everything runs on one thread, so the thread's processor time covers all of it.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -223,6 +226,7 @@ async fn a_foreign_file_is_a_conflict_and_stays_unchanged() {
 /// Cleanup programs remove files that weren't touched for some days. Here, all files look much
 /// older.
 #[tokio::test]
+#[ignore = "slow: make test-core"]
 async fn g1_the_files_of_a_held_lock_keep_a_recent_modification_time_slow() {
     let fixture = Fixture::file();
     let (one, two) = (fixture.client().await, fixture.client().await);

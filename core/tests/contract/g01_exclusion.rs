@@ -9,11 +9,16 @@ use crate::common::{
 
 on_each_backend!(
     g1_a_counter_loses_no_update,
+    #[ignore = "slow: make test-core"]
     g1_a_counter_loses_no_update_under_high_contention_slow,
+    #[ignore = "slow: make test-core"]
     g1_two_tasks_on_one_lock_object_exclude_each_other_slow,
     g1_names_that_differ_in_a_byte_do_not_exclude_each_other,
 );
-between_processes!(g1_a_waiter_frozen_during_its_grant_never_becomes_a_second_holder_slow);
+between_processes!(
+    #[ignore = "slow: make test-core"]
+    g1_a_waiter_frozen_during_its_grant_never_becomes_a_second_holder_slow,
+);
 
 async fn g1_a_counter_loses_no_update_under_high_contention_slow(fixture: Fixture) {
     count_in_turns(&fixture, 4, 4, (fixture.max_parallel_holders / 4).max(8)).await;

@@ -10,13 +10,19 @@ use crate::common::{
 
 on_each_backend!(
     g2_the_watchdog_renews_a_lease_and_reports_its_loss,
+    #[ignore = "slow: make test-core"]
     g2_a_fixed_lease_expires_one_ttl_after_its_last_renewal_slow,
+    #[ignore = "slow: make test-core"]
     g2_remaining_never_exceeds_the_ttl_less_its_margin_slow,
+    #[ignore = "slow: make test-core"]
     g2_lost_never_resolves_for_a_released_lease_slow,
+    #[ignore = "slow: make test-core"]
     g2_a_frozen_process_sees_the_loss_as_soon_as_it_continues_slow,
 );
 unless_simulated!(
+    #[ignore = "slow: make test-core"]
     g2_a_lease_is_renewed_for_as_long_as_it_is_held_slow,
+    #[ignore = "slow: make test-core"]
     g2_max_hold_ends_a_lease_and_frees_the_lock_slow,
 );
 

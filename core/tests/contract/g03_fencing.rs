@@ -7,7 +7,10 @@ use crate::common::{
 };
 
 on_each_backend!(g3_tokens_rise_over_a_forced_release);
-unless_simulated!(g3_tokens_rise_over_release_expiry_handover_and_reconnect_slow);
+unless_simulated!(
+    #[ignore = "slow: make test-core"]
+    g3_tokens_rise_over_release_expiry_handover_and_reconnect_slow,
+);
 
 async fn g3_tokens_rise_over_release_expiry_handover_and_reconnect_slow(fixture: Fixture) {
     let mut tokens = Vec::new();

@@ -6,11 +6,19 @@ use crate::common::{
     Fixture, OtherProcess, between_processes, expect_soon, lock, ms, spawn_waiter, unless_simulated,
 };
 
-unless_simulated!(g4_a_release_wakes_the_next_waiter_before_its_next_poll_slow);
 unless_simulated!(
-    between_processes: g4_a_crashed_holder_blocks_for_its_ttl_and_a_second_at_most_slow
+    #[ignore = "slow: make test-core"]
+    g4_a_release_wakes_the_next_waiter_before_its_next_poll_slow,
 );
-between_processes!(g4_dead_waiters_are_skipped_slow);
+unless_simulated!(
+    between_processes:
+    #[ignore = "slow: make test-core"]
+    g4_a_crashed_holder_blocks_for_its_ttl_and_a_second_at_most_slow,
+);
+between_processes!(
+    #[ignore = "slow: make test-core"]
+    g4_dead_waiters_are_skipped_slow,
+);
 
 async fn g4_a_crashed_holder_blocks_for_its_ttl_and_a_second_at_most_slow(fixture: Fixture) {
     let ttl = ms(1_000);

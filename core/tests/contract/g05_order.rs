@@ -7,6 +7,7 @@ use futures_util::future::join_all;
 use crate::common::{Fixture, expect_soon, lock, ms, on_each_backend, spawn_waiter};
 
 on_each_backend!(
+    #[ignore = "slow: make test-core"]
     g5_waiters_are_served_in_order_across_clients_slow,
     g5_try_and_timeout_zero_never_overtake_a_live_waiter,
     g5_timeout_zero_takes_a_free_lock,

@@ -5,7 +5,9 @@ use fencelock::{LockOptions, LockState};
 use crate::common::{Fixture, expect_soon, lock, ms, on_each_backend, wait_until};
 
 on_each_backend!(
+    #[ignore = "slow: make test-core"]
     g6_a_late_owner_does_not_disturb_the_next_one_slow,
+    #[ignore = "slow: make test-core"]
     g6_the_holder_notices_a_forced_release_slow,
     g6_inspect_shows_holder_and_queue,
     g6_list_shows_the_held_locks,

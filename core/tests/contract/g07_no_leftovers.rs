@@ -12,15 +12,23 @@ use crate::common::{
 on_each_backend!(
     g7_a_cancelled_waiter_is_withdrawn_at_once,
     g7_an_interrupted_waiter_has_withdrawn_when_the_call_returns,
+    #[ignore = "slow: make test-core"]
     g7_a_timed_out_waiter_is_withdrawn_slow,
     g7_a_dropped_lease_is_released,
     g7_a_cancelled_release_continues_and_a_second_one_succeeds,
+    #[ignore = "slow: make test-core"]
     g7_closing_a_client_releases_its_leases_and_ends_its_waits_slow,
+    #[ignore = "slow: make test-core"]
     g7_closing_releases_many_leases_and_hands_over_those_with_waiters_slow,
+    #[ignore = "slow: make test-core"]
     g7_a_cancelled_close_continues_and_a_second_one_waits_for_it_slow,
+    #[ignore = "slow: make test-core"]
     g7_a_blocking_lease_that_is_dropped_last_is_released_slow,
 );
-unless_simulated!(g7_300_acquires_cancelled_at_random_moments_leave_nothing_slow);
+unless_simulated!(
+    #[ignore = "slow: make test-core"]
+    g7_300_acquires_cancelled_at_random_moments_leave_nothing_slow,
+);
 
 fn random_micros(bound: u64) -> Duration {
     static SEED: AtomicU64 = AtomicU64::new(0x9e37_79b9_7f4a_7c15);

@@ -10,7 +10,9 @@ use crate::common::{Fixture, expect_soon, lock, ms, on_each_backend};
 
 on_each_backend!(
     g8_a_release_may_be_repeated,
+    #[ignore = "slow: make test-core"]
     g8_concurrent_releases_all_report_success_slow,
+    #[ignore = "slow: make test-core"]
     g8_a_release_that_races_with_a_renewal_reports_no_false_loss_slow,
 );
 

@@ -9,19 +9,19 @@ use futures_util::FutureExt;
 use futures_util::future::join_all;
 
 use crate::common::{
-    Fixture, expect_soon, lock, long_timeouts, ms, on_backend, spawn_waiter, wait_until,
+    Fixture, expect_soon, lock, long_timeouts, ms, on_backend, on_server, spawn_waiter, wait_until,
 };
 
 macro_rules! on_backends_with_travel {
-    ($($test:ident),* $(,)?) => {
+    ($($(#[$slow:meta])? $test:ident),* $(,)?) => {
         #[cfg(feature = "memory")]
-        on_backend!(memory, $($test),*);
+        on_backend!(memory, $($(#[$slow])? $test),*);
         #[cfg(feature = "redis")]
-        on_backend!(redis, $($test),*);
+        on_server!(redis as redis, $($test),*);
         #[cfg(feature = "redis")]
-        on_backend!(cluster as cluster_slow, $($test),*);
+        on_server!(cluster as cluster_slow, $($test),*);
         #[cfg(feature = "mongodb")]
-        on_backend!(mongodb, $($test),*);
+        on_server!(mongodb as mongodb, $($test),*);
     };
 }
 
@@ -115,6 +115,7 @@ async fn g12_the_blocking_api_detaches_and_resumes(fixture: Fixture) {
 
 #[cfg(feature = "redis")]
 #[tokio::test]
+#[ignore = "slow: make test-core"]
 async fn g12_a_quorum_keeps_a_lease_that_it_cannot_detach_slow() {
     let fixture = Fixture::quorum();
     let lease = fixture.lock("a", ms(30_000)).await.acquire().await.unwrap();
@@ -124,6 +125,7 @@ async fn g12_a_quorum_keeps_a_lease_that_it_cannot_detach_slow() {
 
 #[cfg(feature = "redis")]
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g12_cancelled_calls_leave_nothing_behind_on_redis() {
     let server = RedisServer::start();
     let proxy = Proxy::to(server.port());

@@ -14,13 +14,21 @@ const TTL: Duration = ms(3_000);
 const LONG_TTL: Duration = ms(30_000);
 
 on_each_backend!(
+    #[ignore = "slow: make test-core"]
     g2_a_lease_survives_a_task_that_blocks_its_thread_slow,
+    #[ignore = "slow: make test-core"]
     g2_a_client_outlives_the_runtime_it_was_connected_on_slow,
+    #[ignore = "slow: make test-core"]
     g4_an_idle_runtime_delays_no_handover_slow,
+    #[ignore = "slow: make test-core"]
     g4_timeouts_work_on_a_runtime_without_timers_slow,
+    #[ignore = "slow: make test-core"]
     g7_a_lease_dropped_before_a_long_computation_is_free_at_once_slow,
 );
-between_processes!(g7_a_lease_dropped_as_the_process_exits_is_free_at_once_slow);
+between_processes!(
+    #[ignore = "slow: make test-core"]
+    g7_a_lease_dropped_as_the_process_exits_is_free_at_once_slow,
+);
 
 fn runtime() -> Runtime {
     Builder::new_current_thread().enable_all().build().unwrap()

@@ -37,6 +37,7 @@ async fn client(server: &RedisServer) -> Client {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn renew_waits_for_the_whole_request_timeout() {
     let server = RedisServer::start();
     let client = Client::connect_with(&server.url(), long_timeouts()).await.unwrap();
@@ -47,6 +48,7 @@ async fn renew_waits_for_the_whole_request_timeout() {
 
 #[cfg(target_os = "linux")]
 #[test]
+#[ignore = "slow: make test-core"]
 fn g2_a_process_without_a_free_descriptor_acquires_and_renews_slow() {
     let server = RedisServer::start();
     let mut holder = OtherProcess::start(&server.url());
@@ -60,6 +62,7 @@ fn g2_a_process_without_a_free_descriptor_acquires_and_renews_slow() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: make test-core"]
 async fn g2_broken_connections_do_not_end_the_renewals_slow() {
     let server = RedisServer::start();
     let client = client(&server).await;
@@ -76,6 +79,7 @@ async fn g2_broken_connections_do_not_end_the_renewals_slow() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: make test-core"]
 async fn g4_a_silent_connection_fails_only_one_try_slow() {
     let server = RedisServer::start();
     let proxy = Proxy::to(server.port());
@@ -87,6 +91,7 @@ async fn g4_a_silent_connection_fails_only_one_try_slow() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: make test-core"]
 async fn g7_an_unanswered_release_continues_and_nothing_is_renewed_slow() {
     let server = RedisServer::start();
     let options = ClientOptions::new().request_timeout(ms(300));
@@ -106,6 +111,7 @@ async fn g7_an_unanswered_release_continues_and_nothing_is_renewed_slow() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: make test-core"]
 async fn g4_a_dropped_subscription_delays_a_handover_by_at_most_one_poll_slow() {
     let server = RedisServer::start();
     let client = client(&server).await;
@@ -121,6 +127,7 @@ async fn g4_a_dropped_subscription_delays_a_handover_by_at_most_one_poll_slow() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: make test-core"]
 async fn g3_g4_a_restart_without_data_loses_the_lease_but_no_waiter_and_no_token_slow() {
     let mut server = RedisServer::start();
     let client = client(&server).await;
@@ -150,6 +157,7 @@ async fn g3_g4_a_restart_without_data_loses_the_lease_but_no_waiter_and_no_token
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g3_tokens_rise_although_the_server_was_emptied() {
     let server = RedisServer::start();
     let client = Client::connect_with(&server.url(), long_timeouts()).await.unwrap();
@@ -164,6 +172,7 @@ async fn g3_tokens_rise_although_the_server_was_emptied() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: make test-core"]
 async fn g4_waiters_start_again_when_the_server_was_emptied_slow() {
     let server = RedisServer::start();
     let client = client(&server).await;
@@ -175,6 +184,7 @@ async fn g4_waiters_start_again_when_the_server_was_emptied_slow() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: make test-core"]
 async fn g7_waits_end_in_time_whatever_the_server_does_slow() {
     let server = RedisServer::start();
     let options = ClientOptions::new().request_timeout(ms(300)).connect_timeout(ms(1_000));
@@ -204,6 +214,7 @@ async fn g7_waits_end_in_time_whatever_the_server_does_slow() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: make test-core"]
 async fn g4_a_queued_waiter_outlives_an_outage_slow() {
     let server = RedisServer::start();
     let client = client(&server).await;
@@ -218,6 +229,7 @@ async fn g4_a_queued_waiter_outlives_an_outage_slow() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: make test-core"]
 async fn g6_a_frozen_holder_cannot_renew_after_another_client_held_the_lock_slow() {
     let server = RedisServer::start();
     let other = client(&server).await;
@@ -233,6 +245,7 @@ async fn g6_a_frozen_holder_cannot_renew_after_another_client_held_the_lock_slow
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: make test-core"]
 async fn g4_each_frozen_process_delays_a_sleeping_waiter_by_about_a_second_slow() {
     let server = RedisServer::start();
     let client = client(&server).await;
@@ -255,6 +268,7 @@ async fn g4_each_frozen_process_delays_a_sleeping_waiter_by_about_a_second_slow(
 
 /// Another program publishes messages to a waiter.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g1_a_stale_notification_grants_nothing() {
     let server = RedisServer::start();
     let client = Client::connect_with(&server.url(), long_timeouts()).await.unwrap();
@@ -288,6 +302,7 @@ async fn g1_a_stale_notification_grants_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: make test-core"]
 async fn g1_a_foreign_lock_blocks_acquires_and_is_left_untouched_slow() {
     let server = RedisServer::start();
     let client = client(&server).await;
@@ -322,6 +337,7 @@ async fn g1_a_foreign_lock_blocks_acquires_and_is_left_untouched_slow() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: make test-core"]
 async fn conflicts_are_reported_and_missing_scripts_are_reloaded_slow() {
     let server = RedisServer::start();
     let client = client(&server).await;
@@ -348,6 +364,7 @@ async fn conflicts_are_reported_and_missing_scripts_are_reloaded_slow() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: make test-core"]
 async fn a_cycle_takes_two_commands_and_a_handover_one_more_slow() {
     let server = RedisServer::start();
     let client = client(&server).await;
@@ -378,6 +395,7 @@ async fn a_cycle_takes_two_commands_and_a_handover_one_more_slow() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: make test-core"]
 async fn the_idle_waiters_of_a_client_send_one_command_a_second_slow() {
     const WAITERS: u64 = 50;
     let server = RedisServer::start();
@@ -408,6 +426,7 @@ async fn the_idle_waiters_of_a_client_send_one_command_a_second_slow() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: make test-core"]
 async fn g7_nothing_is_left_in_redis_and_nothing_is_sent_after_cancelled_acquires_slow() {
     let server = RedisServer::start();
     let client = client(&server).await;
@@ -432,6 +451,7 @@ async fn g7_nothing_is_left_in_redis_and_nothing_is_sent_after_cancelled_acquire
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: make test-core"]
 async fn connecting_fails_fast_and_says_why_slow() {
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let silent = silent.local_addr().unwrap();
@@ -467,6 +487,7 @@ async fn connecting_fails_fast_and_says_why_slow() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn locks_work_over_a_unix_socket_with_an_empty_prefix() {
     let server = RedisServer::start();
     let url = format!("{}?fl.prefix=", server.unix_url());

@@ -9,8 +9,11 @@ use crate::common::{Fixture, expect_soon, lock, ms, on_each_backend};
 
 on_each_backend!(
     g1_with_holds_the_lock_during_its_closure_and_releases_it,
+    #[ignore = "slow: make test-core"]
     g2_with_cancels_its_closure_when_the_lease_is_lost_slow,
+    #[ignore = "slow: make test-core"]
     g2_renew_does_not_shorten_a_lease_after_renew_for_slow,
+    #[ignore = "slow: make test-core"]
     g4_a_lazy_client_connects_at_its_first_request_slow,
 );
 
@@ -91,6 +94,7 @@ async fn g4_a_lazy_client_connects_at_its_first_request_slow(fixture: Fixture) {
 
 #[cfg(feature = "redis")]
 #[tokio::test]
+#[ignore = "slow: make test-core"]
 async fn g4_a_lazy_client_waits_for_a_server_that_starts_later_slow() {
     let mut server = fencelock_testkit::redis::RedisServer::start();
     server.kill();

@@ -12,16 +12,26 @@ use crate::common::{
 };
 
 on_each_backend!(
+    #[ignore = "slow: make test-core"]
     g1_readers_writers_and_semaphores_respect_the_limit_of_each_holder_slow,
+    #[ignore = "slow: make test-core"]
     g1_a_name_is_in_cooldown_until_its_min_hold_is_over_slow,
+    #[ignore = "slow: make test-core"]
     g1_hold_times_of_several_names_start_at_the_last_grant_slow,
+    #[ignore = "slow: make test-core"]
     g1_several_names_are_held_together_or_not_at_all_slow,
+    #[ignore = "slow: make test-core"]
     g2_a_lease_over_several_names_is_lost_with_the_first_of_them_slow,
     g4_a_stream_of_readers_does_not_starve_a_writer,
+    #[ignore = "slow: make test-core"]
     g4_100_readers_behind_a_writer_are_granted_together_slow,
+    #[ignore = "slow: make test-core"]
     g5_locks_over_overlapping_names_never_deadlock_slow,
 );
-unless_simulated!(g4_waiters_get_the_lock_when_each_cooldown_ends_slow);
+unless_simulated!(
+    #[ignore = "slow: make test-core"]
+    g4_waiters_get_the_lock_when_each_cooldown_ends_slow,
+);
 
 const TTL: Duration = ms(30_000);
 

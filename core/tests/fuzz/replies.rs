@@ -27,6 +27,7 @@ const FLOODS: &[(&str, &str)] = &[
 ];
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn redis_replies() {
     let user = ["--user", "fuzz", "on", &format!(">{SECRET}!"), "allkeys", "+@all", "allchannels"];
     let servers = [(); 3].map(|()| RedisServer::start_with(&user));

@@ -108,11 +108,13 @@ async fn fuzz_redis(fixture: Fixture, seeds: u64) {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn redis_keys() {
     fuzz_redis(Fixture::redis(), 20).await;
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn quorum_keys() {
     fuzz_redis(Fixture::quorum(), 5).await;
 }
@@ -139,6 +141,7 @@ fn damage_bson(rng: &mut Rng, value: &mut Bson) {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn mongodb_documents() {
     let fixture = Fixture::mongodb();
     let (database, collection) = fixture.url.rsplit('=').next().unwrap().split_once('.').unwrap();
@@ -161,6 +164,7 @@ async fn mongodb_documents() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn zookeeper_nodes() {
     use zookeeper_client::{Acls, Client, CreateMode};
     let fixture = Fixture::zookeeper();

@@ -57,6 +57,7 @@ async fn urls() {
 
 /// Two names are the same lock only if they are equal, and every backend returns them unchanged.
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn names_in_memory_files_redis_mongodb_and_zookeeper() {
     let fixtures =
         [Fixture::memory, Fixture::file, Fixture::redis, Fixture::mongodb, Fixture::zookeeper];

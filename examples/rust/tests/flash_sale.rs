@@ -3,7 +3,8 @@
 use std::process::Command;
 
 #[test]
-fn only_the_transaction_sells_every_unit_once() {
+#[ignore = "slow: make test-core"]
+fn only_the_transaction_sells_every_unit_once_slow() {
     let output = Command::new(env!("CARGO_BIN_EXE_flash_sale"))
         .env_remove("FENCELOCK_URL")
         .output()

@@ -63,22 +63,26 @@ fn g1_order_codes_differ_in_memory() {
 }
 
 #[test]
+#[ignore = "needs a server: make test-core"]
 fn g1_order_codes_differ_in_redis() {
     Run::new(&["--url", &server("REDIS")]).assert_codes_differ_and_rise(20);
 }
 
 #[test]
+#[ignore = "needs a server: make test-core"]
 fn g1_order_codes_differ_in_mongodb() {
     Run::new(&["--url", &server("MONGODB")]).assert_codes_differ_and_rise(20);
 }
 
 #[test]
+#[ignore = "needs a server: make test-core"]
 fn g1_order_codes_differ_in_zookeeper() {
     Run::new(&["--url", &server("ZOOKEEPER")]).assert_codes_differ_and_rise(20);
 }
 
 #[test]
-fn without_the_lock_orders_get_the_same_code() {
+#[ignore = "slow: make test-core"]
+fn without_the_lock_orders_get_the_same_code_slow() {
     let run = Run::new(&["--url", "memory:", "--no-lock"]);
     assert!(run.succeeded, "{}", run.output);
     assert_eq!(run.codes.len(), 20, "{}", run.output);

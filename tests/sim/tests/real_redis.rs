@@ -48,6 +48,7 @@ return lines
 ";
 
 #[test]
+#[ignore = "needs a server: make test-core"]
 fn each_script_replies_and_writes_as_on_a_real_server() {
     let server = RedisServer::start();
     let mut real = TcpStream::connect(server.host()).unwrap();
@@ -74,6 +75,7 @@ fn each_script_replies_and_writes_as_on_a_real_server() {
 }
 
 #[test]
+#[ignore = "needs a server: make test-core"]
 fn a_real_server_has_each_field_of_the_simulated_info() {
     let info: String = RedisServer::start().query(&["INFO"]);
     for (field, _) in Redis::default().info().lines().filter_map(|line| line.split_once(':')) {

@@ -38,6 +38,7 @@ fn replies(mut connection: &UnixStream) -> bool {
 }
 
 #[test]
+#[ignore = "needs a server: make test-core"]
 fn sigterm_reaches_the_command_and_ends_the_servers() {
     let (mut child, socket, connection) = run_with_redis("", "read line");
     kill_process(Pid::from_child(&child), Signal::TERM).unwrap();
@@ -47,6 +48,7 @@ fn sigterm_reaches_the_command_and_ends_the_servers() {
 }
 
 #[test]
+#[ignore = "needs a server: make test-core"]
 fn servers_outlive_the_cleanup_of_the_command_after_ctrl_c() {
     let cleanup = "trap 'echo cleanup; read line; exit 7' INT";
     let (mut child, socket, connection) = run_with_redis(cleanup, "while :; do sleep 0.1; done");
@@ -58,6 +60,7 @@ fn servers_outlive_the_cleanup_of_the_command_after_ctrl_c() {
 }
 
 #[test]
+#[ignore = "needs a server: make test-core"]
 fn sigkill_leaves_no_server_and_no_folder() {
     let (mut child, socket, connection) = run_with_redis("", "read line");
     kill_process_group(Pid::from_child(&child), Signal::KILL).unwrap();
@@ -83,6 +86,7 @@ fn a_server_that_exits_is_reported_with_its_log() {
 }
 
 #[test]
+#[ignore = "needs a server: make test-core"]
 fn a_served_proxy_cuts_and_heals_on_request() {
     let server = RedisServer::start();
     let mut child = testkit(&["serve", "proxy", &server.port().to_string()]).spawn().unwrap();
@@ -98,6 +102,7 @@ fn a_served_proxy_cuts_and_heals_on_request() {
 }
 
 #[test]
+#[ignore = "slow: make test-core"]
 fn a_replica_starts_the_server_that_it_follows_slow() {
     let variables = ["FENCELOCK_TEST_POSTGRESQL_URL", "FENCELOCK_TEST_POSTGRESQL_REPLICA_URL"];
     let mut command = testkit(&["run", "postgresql_replica", "printenv"]);

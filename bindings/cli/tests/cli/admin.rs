@@ -94,6 +94,7 @@ on_each_backend! {
         drop(holder);
     }
 
+    #[ignore = "slow: make test-cli"]
     fn wait_returns_when_all_earlier_waiters_are_done_slow(fixture) {
         let name = fixture.name();
         fixture.run(&["wait", &name]).assert_silent(0);
@@ -186,6 +187,7 @@ fn deadlocks_names_the_cycle_and_top_shows_its_locks() {
 }
 
 #[test]
+#[ignore = "needs a server: make test-cli"]
 fn doctor_prints_the_guarantees_and_fails_if_locks_can_be_lost() {
     let fixture = Fixture::file();
     let finished = fixture.run(&["doctor"]);

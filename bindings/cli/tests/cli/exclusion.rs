@@ -9,6 +9,7 @@ use crate::fixture::{Fixture, Running, on_each_backend, until};
 static SERIAL: Mutex<()> = Mutex::new(());
 
 on_each_backend! {
+    #[ignore = "slow: make test-cli"]
     fn g1_a_hundred_concurrent_runs_lose_no_increment_slow(fixture) {
         let _alone = SERIAL.lock().unwrap_or_else(PoisonError::into_inner);
         let (name, counter, tokens) = (fixture.name(), fixture.path("counter"), fixture.path("tokens"));
@@ -85,16 +86,19 @@ fn a_command_that_never_ran_leaves_no_cooldown() {
 }
 
 #[test]
+#[ignore = "slow: make test-cli"]
 fn g1_a_short_job_on_many_hosts_runs_once_per_min_hold_in_files_slow() {
     check_job_runs_once_per_min_hold(&Fixture::file());
 }
 
 #[test]
+#[ignore = "slow: make test-cli"]
 fn g1_a_short_job_on_many_hosts_runs_once_per_min_hold_on_redis_slow() {
     check_job_runs_once_per_min_hold(&Fixture::server("REDIS"));
 }
 
 #[test]
+#[ignore = "slow: make test-cli"]
 fn g1_a_short_job_on_many_hosts_runs_once_per_min_hold_on_mongodb_slow() {
     check_job_runs_once_per_min_hold(&Fixture::server("MONGODB"));
 }

@@ -15,10 +15,9 @@ use tempfile::TempDir;
 /// The longest time that a slow machine may take for an expected event.
 pub(crate) const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Runs a test for each backend.
+/// Runs a test for each backend. Attributes apply to `file:`, as the others are always ignored.
 macro_rules! on_each_backend {
     ($($(#[$meta:meta])* fn $test:ident($fixture:ident) $body:block)*) => {$(
-        $(#[$meta])*
         mod $test {
             #[allow(unused_imports)]
             use super::*;
@@ -26,21 +25,25 @@ macro_rules! on_each_backend {
             fn check($fixture: &crate::fixture::Fixture) $body
 
             #[test]
+            $(#[$meta])*
             fn file() {
                 check(&crate::fixture::Fixture::file());
             }
 
             #[test]
+            #[ignore = "needs a server: make test-cli"]
             fn redis() {
                 check(&crate::fixture::Fixture::server("REDIS"));
             }
 
             #[test]
+            #[ignore = "needs a server: make test-cli"]
             fn mongodb_slow() {
                 check(&crate::fixture::Fixture::server("MONGODB"));
             }
 
             #[test]
+            #[ignore = "needs a server: make test-cli"]
             fn zookeeper_slow() {
                 check(&crate::fixture::Fixture::server("ZOOKEEPER"));
             }

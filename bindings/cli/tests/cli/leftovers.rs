@@ -8,6 +8,7 @@ use rustix::process::Signal;
 use crate::fixture::{Fixture, HANG_TIMEOUT, is_alive, on_each_backend, signal, until};
 
 on_each_backend! {
+    #[ignore = "slow: make test-cli"]
     fn g7_a_waiter_that_gets_a_signal_leaves_the_queue_slow(fixture) {
         let name = fixture.name();
         let holder = fixture.hold(&name, &[]);
@@ -23,6 +24,7 @@ on_each_backend! {
         fixture.run(&["run", "-n", &name, "true"]).assert_silent(0);
     }
 
+    #[ignore = "slow: make test-cli"]
     fn g7_a_waiter_that_times_out_leaves_the_queue_slow(fixture) {
         let name = fixture.name();
         let holder = fixture.hold(&name, &[]);
@@ -31,6 +33,7 @@ on_each_backend! {
         assert_eq!(holder.end().code(), 0);
     }
 
+    #[ignore = "slow: make test-cli"]
     fn g4_a_holder_that_is_killed_blocks_others_for_its_ttl_only_slow(fixture) {
         let name = fixture.name();
         let holder = fixture.hold(&name, &["--ttl", "2s"]);
@@ -55,6 +58,7 @@ on_each_backend! {
         signal(background, Signal::KILL);
     }
 
+    #[ignore = "slow: make test-cli"]
     fn g4_a_long_command_keeps_the_lock_far_beyond_the_ttl_slow(fixture) {
         let name = fixture.name();
         let holder = fixture.hold(&name, &["--ttl", "1s"]);

@@ -49,6 +49,7 @@ on_each_backend! {
         assert!(pids.iter().all(|pid| !is_alive(*pid)), "{pids:?}");
     }
 
+    #[ignore = "slow: make test-cli"]
     fn g2_a_fencelock_that_was_paused_beyond_its_ttl_stops_the_command_slow(fixture) {
         let (name, mut run) = start(fixture, &["--ttl", "1s"], EXITS_ON_TERM);
         let command = run.line().parse().unwrap();
@@ -79,6 +80,7 @@ on_each_backend! {
         }
     }
 
+    #[ignore = "slow: make test-cli"]
     fn g2_max_hold_stops_a_command_that_hangs_slow(fixture) {
         let options = ["--ttl", "1s", "--max-hold", "1500ms"];
         let started = Instant::now();
@@ -92,6 +94,7 @@ on_each_backend! {
 }
 
 #[test]
+#[ignore = "slow: make test-cli"]
 fn g2_a_server_that_is_gone_for_longer_than_the_ttl_stops_the_command_slow() {
     let server = RedisServer::start();
     let fixture = Fixture { url: server.url(), ..Fixture::file() };
@@ -107,6 +110,7 @@ fn g2_a_server_that_is_gone_for_longer_than_the_ttl_stops_the_command_slow() {
 }
 
 #[test]
+#[ignore = "slow: make test-cli"]
 fn an_unanswered_release_keeps_the_exit_code_of_the_command_slow() {
     let server = RedisServer::start();
     let fixture = Fixture { url: server.url(), ..Fixture::file() };
@@ -178,6 +182,7 @@ const SPAWNS_AFTER_TERM: &str =
     "trap '' TERM; echo ready; read go; sh -c 'echo $$; exec sleep 600'";
 
 #[test]
+#[ignore = "slow: make test-cli"]
 fn g2_a_process_started_after_term_gets_kill_too_slow() {
     let fixture = Fixture::file();
     for script in [

@@ -55,6 +55,7 @@ fn a_timeout_has_an_exit_code_of_its_own() {
 /// does not stop the command. fencelock: the same as consul for a loss, with the grace as an
 /// option.
 #[test]
+#[ignore = "slow: make test-cli"]
 fn a_loss_stops_the_command_slow() {
     let fixture = Fixture::file();
     let name = fixture.name();

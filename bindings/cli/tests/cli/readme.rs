@@ -30,6 +30,7 @@ fn run_usage() -> Finished {
 }
 
 #[test]
+#[ignore = "needs a server: make test-cli"]
 fn usage_runs_as_written() {
     let finished = run_usage();
     assert_eq!(finished.code(), 0, "{finished:?}");

@@ -15,7 +15,8 @@ fn start_signal_printer(fixture: &Fixture) -> Running {
 }
 
 #[test]
-fn each_signal_reaches_the_command_once() {
+#[ignore = "slow: make test-cli"]
+fn each_signal_reaches_the_command_once_slow() {
     let fixture = Fixture::file();
     let mut run = start_signal_printer(&fixture);
     let command = run.line().parse().unwrap();
@@ -41,7 +42,8 @@ fn each_signal_reaches_the_command_once() {
 }
 
 #[test]
-fn the_exit_code_is_that_of_the_command_even_after_a_signal() {
+#[ignore = "slow: make test-cli"]
+fn the_exit_code_is_that_of_the_command_even_after_a_signal_slow() {
     let fixture = Fixture::file();
     for (script, which, code) in [
         (
@@ -62,7 +64,8 @@ fn the_exit_code_is_that_of_the_command_even_after_a_signal() {
 }
 
 #[test]
-fn a_script_sees_that_a_command_was_interrupted() {
+#[ignore = "slow: make test-cli"]
+fn a_script_sees_that_a_command_was_interrupted_slow() {
     use std::os::unix::process::ExitStatusExt;
 
     let fixture = Fixture::file();
@@ -73,7 +76,8 @@ fn a_script_sees_that_a_command_was_interrupted() {
 }
 
 #[test]
-fn term_reaches_descendants_and_usr1_does_not() {
+#[ignore = "slow: make test-cli"]
+fn term_reaches_descendants_and_usr1_does_not_slow() {
     let fixture = Fixture::file();
     let script = "trap 'echo USR1' USR1; trap 'echo TERM; exit 8' TERM; \
         sh -c 'echo $$; exec sleep 600' & while :; do wait; done";
@@ -89,7 +93,8 @@ fn term_reaches_descendants_and_usr1_does_not() {
 }
 
 #[test]
-fn ignored_signals_stay_ignored() {
+#[ignore = "slow: make test-cli"]
+fn ignored_signals_stay_ignored_slow() {
     let fixture = Fixture::file();
     let name = fixture.name();
     let bin = env!("CARGO_BIN_EXE_fencelock");
@@ -110,7 +115,8 @@ fn ignored_signals_stay_ignored() {
 }
 
 #[test]
-fn tstp_stops_the_command_and_the_lock_stays_held() {
+#[ignore = "slow: make test-cli"]
+fn tstp_stops_the_command_and_the_lock_stays_held_slow() {
     let fixture = Fixture::file();
     let name = fixture.name();
     let script = "sh -c 'echo $$; exec sleep 600' & echo $!; cat";
@@ -130,7 +136,8 @@ fn tstp_stops_the_command_and_the_lock_stays_held() {
 }
 
 #[test]
-fn term_reaches_other_process_groups_and_orphans() {
+#[ignore = "slow: make test-cli"]
+fn term_reaches_other_process_groups_and_orphans_slow() {
     let fixture = Fixture::file();
     let script = "(setsid sh -c 'echo $$; exec sleep 600' &); timeout 600 sh -c 'echo $$; exec sleep 600'; :";
     let mut run = fixture.start(&["run", &fixture.name(), "--", "sh", "-c", script]);
@@ -141,14 +148,16 @@ fn term_reaches_other_process_groups_and_orphans() {
 }
 
 #[test]
-fn term_from_the_command_itself_ends_its_descendants() {
+#[ignore = "slow: make test-cli"]
+fn term_from_the_command_itself_ends_its_descendants_slow() {
     let fixture = Fixture::file();
     let script = "kill -TERM $PPID; exec sleep 600";
     fixture.run(&["run", &fixture.name(), "--", "sh", "-c", script]).assert_silent(143);
 }
 
 #[test]
-fn the_exit_code_arrives_even_if_sigchld_was_blocked() {
+#[ignore = "slow: make test-cli"]
+fn the_exit_code_arrives_even_if_sigchld_was_blocked_slow() {
     let fixture = Fixture::file();
     let bin = env!("CARGO_BIN_EXE_fencelock");
     let blocked = "use POSIX; sigprocmask(SIG_BLOCK, POSIX::SigSet->new(SIGCHLD)); exec @ARGV";
@@ -160,7 +169,8 @@ fn the_exit_code_arrives_even_if_sigchld_was_blocked() {
 }
 
 #[test]
-fn the_exit_code_arrives_even_if_sigchld_was_ignored() {
+#[ignore = "slow: make test-cli"]
+fn the_exit_code_arrives_even_if_sigchld_was_ignored_slow() {
     let fixture = Fixture::file();
     let bin = env!("CARGO_BIN_EXE_fencelock");
     // perl, because shells don't let their children ignore CHLD.

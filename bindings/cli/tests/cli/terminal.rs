@@ -19,7 +19,8 @@ fn on_terminal(fixture: &Fixture, args: &str) -> Running {
 }
 
 #[test]
-fn ctrl_c_reaches_the_command_once() {
+#[ignore = "slow: make test-cli"]
+fn ctrl_c_reaches_the_command_once_slow() {
     let fixture = Fixture::file();
     // perl, because a shell may print one word for two signals that come close together.
     let script = "$| = 1; $SIG{$_} = sub { print shift, qq(\\n) } for qw(INT USR1); \
@@ -40,7 +41,8 @@ fn ctrl_c_reaches_the_command_once() {
 }
 
 #[test]
-fn ctrl_c_ends_the_script_that_the_run_is_part_of() {
+#[ignore = "slow: make test-cli"]
+fn ctrl_c_ends_the_script_that_the_run_is_part_of_slow() {
     let fixture = Fixture::file();
     let name = fixture.name();
     let args = format!(
@@ -58,7 +60,8 @@ fn ctrl_c_ends_the_script_that_the_run_is_part_of() {
 }
 
 #[test]
-fn ctrl_c_while_waiting_leaves_the_queue() {
+#[ignore = "slow: make test-cli"]
+fn ctrl_c_while_waiting_leaves_the_queue_slow() {
     let fixture = Fixture::file();
     let name = fixture.name();
     let holder = fixture.hold(&name, &[]);
@@ -71,7 +74,8 @@ fn ctrl_c_while_waiting_leaves_the_queue() {
 }
 
 #[test]
-fn ctrl_z_and_fg_of_a_shell_work_as_with_any_job() {
+#[ignore = "slow: make test-cli"]
+fn ctrl_z_and_fg_of_a_shell_work_as_with_any_job_slow() {
     let fixture = Fixture::file();
     let mut shell = on_terminal(&fixture, "exec bash --norc -i");
     // The script execs `cat` and starts no child. If a child is stopped before its exec, its shell
@@ -100,7 +104,8 @@ fn ctrl_z_and_fg_of_a_shell_work_as_with_any_job() {
 }
 
 #[test]
-fn g1_ctrl_z_without_job_control_stops_nothing() {
+#[ignore = "slow: make test-cli"]
+fn g1_ctrl_z_without_job_control_stops_nothing_slow() {
     let fixture = Fixture::file();
     let name = fixture.name();
     let script = "echo $PPID; exec cat";
@@ -116,7 +121,8 @@ fn g1_ctrl_z_without_job_control_stops_nothing() {
 }
 
 #[test]
-fn g1_ctrl_z_does_not_stop_fencelock_while_the_command_keeps_running() {
+#[ignore = "slow: make test-cli"]
+fn g1_ctrl_z_does_not_stop_fencelock_while_the_command_keeps_running_slow() {
     let fixture = Fixture::file();
     let name = fixture.name();
     let mut shell = on_terminal(&fixture, "exec bash --norc -i");
@@ -138,7 +144,8 @@ fn g1_ctrl_z_does_not_stop_fencelock_while_the_command_keeps_running() {
 }
 
 #[test]
-fn a_terminal_that_goes_away_ends_the_command() {
+#[ignore = "slow: make test-cli"]
+fn a_terminal_that_goes_away_ends_the_command_slow() {
     let fixture = Fixture::file();
     let name = fixture.name();
     let mut run = on_terminal(
@@ -151,7 +158,8 @@ fn a_terminal_that_goes_away_ends_the_command() {
 }
 
 #[test]
-fn ctrl_c_works_at_every_moment() {
+#[ignore = "slow: make test-cli"]
+fn ctrl_c_works_at_every_moment_slow() {
     let fixture = Fixture::file();
     let name = fixture.name();
     for moment in 0..60 {
@@ -166,7 +174,8 @@ fn ctrl_c_works_at_every_moment() {
 }
 
 #[test]
-fn term_ends_a_script_and_not_only_its_present_step() {
+#[ignore = "slow: make test-cli"]
+fn term_ends_a_script_and_not_only_its_present_step_slow() {
     let fixture = Fixture::file();
     for _ in 0..20 {
         let file = fixture.path("next");
@@ -182,7 +191,8 @@ fn term_ends_a_script_and_not_only_its_present_step() {
 }
 
 #[test]
-fn the_command_reads_from_the_terminal() {
+#[ignore = "slow: make test-cli"]
+fn the_command_reads_from_the_terminal_slow() {
     let fixture = Fixture::file();
     let script = "test -t 0 && echo ready && read line && echo got $line";
     let mut run =
@@ -195,7 +205,8 @@ fn the_command_reads_from_the_terminal() {
 }
 
 #[test]
-fn a_loss_stops_the_descendants_of_the_command_and_nothing_else() {
+#[ignore = "slow: make test-cli"]
+fn a_loss_stops_the_descendants_of_the_command_and_nothing_else_slow() {
     let fixture = Fixture::file();
     let name = fixture.name();
     let inner = "exec 2>/dev/null; sh -c \"echo \\$\\$; exec sleep 600\"; :";
@@ -216,7 +227,8 @@ fn a_loss_stops_the_descendants_of_the_command_and_nothing_else() {
 }
 
 #[test]
-fn break_asks_for_confirmation() {
+#[ignore = "slow: make test-cli"]
+fn break_asks_for_confirmation_slow() {
     let fixture = Fixture::file();
     let name = fixture.name();
     for (answer, code, state) in [("n\n", 1, "held"), ("\n", 1, "held"), ("y\n", 0, "free")] {

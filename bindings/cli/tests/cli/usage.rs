@@ -130,6 +130,7 @@ fn no_password_is_shown() {
 }
 
 #[test]
+#[ignore = "slow: make test-cli"]
 fn the_command_inherits_no_descriptor_of_fencelock_slow() {
     for fixture in [
         Fixture::file(),

@@ -520,18 +520,21 @@ async fn files_behave_like_the_table() {
 
 #[cfg(feature = "redis")]
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn redis_behaves_like_the_table() {
     compare_with_the_table(Store::new(Redis)).await;
 }
 
 #[cfg(feature = "mongodb")]
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn mongodb_behaves_like_the_table() {
     compare_with_the_table(Store::new(MongoDb)).await;
 }
 
 #[cfg(feature = "zookeeper")]
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn zookeeper_behaves_like_the_table() {
     compare_with_the_table(Store::new(ZooKeeper)).await;
 }

@@ -69,12 +69,14 @@ async fn check_transfers(kind: BackendKind) {
 
 #[cfg(feature = "redis")]
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g12_redis_tolerates_repeated_and_late_transfers() {
     expect_soon("the replies", check_transfers(Redis)).await;
 }
 
 #[cfg(feature = "mongodb")]
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g12_mongodb_tolerates_repeated_and_late_transfers() {
     expect_soon("the replies", check_transfers(MongoDb)).await;
 }

@@ -4,6 +4,7 @@ use super::*;
 use crate::protocol::timing::Validity;
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g1_a_free_lock_is_taken_and_the_document_says_so() {
     let fixture = Fixture::new().await;
     let before = fixture.now().await as u64 * 1_000;
@@ -28,6 +29,7 @@ async fn g1_a_free_lock_is_taken_and_the_document_says_so() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g1_a_held_lock_is_not_granted_to_others() {
     let fixture = Fixture::new().await;
     let (holder, _) = fixture.hold(TTL).await;
@@ -44,6 +46,7 @@ async fn g1_a_held_lock_is_not_granted_to_others() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g8_a_repeated_enqueue_is_granted_the_same_lease_for_a_full_ttl() {
     let fixture = Fixture::new().await;
     let (waiter, token) = fixture.hold(TTL).await;
@@ -57,6 +60,7 @@ async fn g8_a_repeated_enqueue_is_granted_the_same_lease_for_a_full_ttl() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g1_a_delayed_attempt_never_shortens_a_lease() {
     let fixture = Fixture::new().await;
     let (waiter, token) = fixture.hold(TTL).await;
@@ -67,6 +71,7 @@ async fn g1_a_delayed_attempt_never_shortens_a_lease() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g8_a_repeated_enqueue_keeps_its_queue_entry_and_is_a_heartbeat() {
     let fixture = Fixture::new().await;
     fixture.hold(TTL).await;
@@ -88,6 +93,7 @@ async fn g8_a_repeated_enqueue_keeps_its_queue_entry_and_is_a_heartbeat() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g4_a_delayed_poll_does_not_move_the_heartbeat_back() {
     let fixture = Fixture::new().await;
     fixture.hold(TTL).await;
@@ -101,6 +107,7 @@ async fn g4_a_delayed_poll_does_not_move_the_heartbeat_back() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g7_a_poll_never_enqueues() {
     let fixture = Fixture::new().await;
     let stranger = waiter("n", TTL);
@@ -117,6 +124,7 @@ async fn g7_a_poll_never_enqueues() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g7_an_enqueue_that_arrives_after_its_withdrawal_finds_the_tombstone() {
     let fixture = Fixture::new().await;
     let late = waiter("n", TTL);
@@ -137,6 +145,7 @@ async fn g7_an_enqueue_that_arrives_after_its_withdrawal_finds_the_tombstone() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g1_a_request_of_a_withdrawn_waiter_removes_expired_leases() {
     let fixture = Fixture::new().await;
     let late = waiter("n", TTL);
@@ -163,6 +172,7 @@ async fn g1_a_request_of_a_withdrawn_waiter_removes_expired_leases() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g4_an_expired_holder_is_replaced() {
     let fixture = Fixture::new().await;
     let (late, first) = fixture.hold(TTL).await;
@@ -177,6 +187,7 @@ async fn g4_an_expired_holder_is_replaced() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g3_tokens_grow_by_count_when_the_clock_does_not_and_by_the_clock_without_a_document() {
     let fixture = Fixture::new().await;
     let (holder, token) = fixture.hold(TTL).await;
@@ -203,6 +214,7 @@ async fn fill_queue(fixture: &Fixture, length: i64) {
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-core"]
 async fn g5_a_full_queue_accepts_no_more_waiters_slow() {
     let fixture = Fixture::new().await;
     fixture.hold(TTL).await;
@@ -215,6 +227,7 @@ async fn g5_a_full_queue_accepts_no_more_waiters_slow() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g1_names_and_metadata_are_data_and_never_operators() {
     let fixture = Fixture::new().await;
     let longest = "é".repeat(512);
@@ -237,6 +250,7 @@ async fn g1_names_and_metadata_are_data_and_never_operators() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g7_the_purge_date_is_raised_once_an_hour_and_stays_long_after_the_lease() {
     let fixture = Fixture::new().await;
     let (waiter, token) = fixture.hold(TTL).await;
@@ -255,6 +269,7 @@ async fn g7_the_purge_date_is_raised_once_an_hour_and_stays_long_after_the_lease
 
 /// A clock that was set back leaves a token and a purge date that are both ahead.
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g3_no_update_lowers_the_purge_date() {
     let fixture = Fixture::new().await;
     let (holder, token) = fixture.hold(TTL).await;
@@ -268,6 +283,7 @@ async fn g3_no_update_lowers_the_purge_date() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g7_the_purge_date_stays_long_after_the_longest_lease_too() {
     let fixture = Fixture::new().await;
     let day = ms(24 * 3_600_000);
@@ -293,6 +309,7 @@ async fn g7_the_purge_date_stays_long_after_the_longest_lease_too() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g8_many_first_requests_at_once_make_one_holder_and_one_queue() {
     let fixture = Fixture::new().await;
     let waiters: Vec<_> = (0..50).map(|_| waiter("n", TTL)).collect();
@@ -310,6 +327,7 @@ async fn g8_many_first_requests_at_once_make_one_holder_and_one_queue() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g7_the_first_try_creates_the_ttl_index() {
     let fixture = Fixture::new().await;
     expect_granted(fixture.try_acquire(&waiter("n", TTL)).await);

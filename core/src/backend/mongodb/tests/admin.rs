@@ -8,6 +8,7 @@ async fn inspect(fixture: &Fixture) -> LockInfo {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g6_inspect_shows_holder_and_queue_in_order() {
     let fixture = Fixture::new().await;
     assert_eq!(inspect(&fixture).await.state, LockState::Free);
@@ -33,6 +34,7 @@ async fn g6_inspect_shows_holder_and_queue_in_order() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g6_a_forced_release_counts_as_lost_and_hands_over() {
     let fixture = Fixture::new().await;
     let name = Name::new("n").unwrap();
@@ -54,6 +56,7 @@ async fn g6_a_forced_release_counts_as_lost_and_hands_over() {
 
 /// The lock may change hands between the read and the update. The new holder must keep it.
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g6_a_forced_release_ends_only_the_lease_that_it_read() {
     let fixture = Fixture::new().await;
     let (seen, token) = fixture.hold(TTL).await;
@@ -67,6 +70,7 @@ async fn g6_a_forced_release_ends_only_the_lease_that_it_read() {
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-core"]
 async fn g6_list_shows_what_is_held_or_waited_for_and_nothing_else_slow() {
     let fixture = Fixture::new().await;
     let (released, token) = fixture.hold(TTL).await;

@@ -16,6 +16,7 @@ async fn uncontended_fixture() -> Fixture {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g3_the_fast_path_leaves_the_document_as_the_full_pipeline_does() {
     let fixture = uncontended_fixture().await;
     let (holder, token) = fixture.hold(TTL).await;
@@ -36,6 +37,7 @@ async fn g3_the_fast_path_leaves_the_document_as_the_full_pipeline_does() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g7_the_fast_path_raises_the_purge_date() {
     let fixture = uncontended_fixture().await;
     fixture.set_time("purge", 3_600_000).await;
@@ -45,6 +47,7 @@ async fn g7_the_fast_path_raises_the_purge_date() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g1_the_fast_path_takes_no_held_lock_and_passes_no_queue() {
     let fixture = uncontended_fixture().await;
     let other = fixture.client().await;
@@ -67,6 +70,7 @@ async fn g1_the_fast_path_takes_no_held_lock_and_passes_no_queue() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g7_the_fast_path_grants_nothing_while_a_tombstone_exists() {
     let fixture = uncontended_fixture().await;
     let late = waiter("n", TTL);
@@ -77,6 +81,7 @@ async fn g7_the_fast_path_grants_nothing_while_a_tombstone_exists() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g7_the_fast_path_works_again_when_the_tombstones_have_expired() {
     let fixture = uncontended_fixture().await;
     fixture.mongo.release(&waiter("n", TTL), None, true).await.unwrap();
@@ -88,6 +93,7 @@ async fn g7_the_fast_path_works_again_when_the_tombstones_have_expired() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g5_a_fast_release_that_finds_a_waiter_hands_over() {
     let fixture = uncontended_fixture().await;
     let other = fixture.client().await;
@@ -100,6 +106,7 @@ async fn g5_a_fast_release_that_finds_a_waiter_hands_over() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g8_a_fast_release_of_a_lost_lease_replies_lost() {
     let fixture = uncontended_fixture().await;
     let (holder, token) = fixture.hold(TTL).await;
@@ -108,6 +115,7 @@ async fn g8_a_fast_release_of_a_lost_lease_replies_lost() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g8_a_fast_grant_whose_reply_was_lost_is_found_by_the_full_pipeline() {
     let fixture = uncontended_fixture().await;
     let waiter = waiter("n", TTL);
@@ -116,6 +124,7 @@ async fn g8_a_fast_grant_whose_reply_was_lost_is_found_by_the_full_pipeline() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g6_a_fast_release_leaves_another_holders_lease_alone() {
     let fixture = uncontended_fixture().await;
     let other = fixture.client().await;
@@ -135,6 +144,7 @@ async fn g6_a_fast_release_leaves_another_holders_lease_alone() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g8_a_fast_grant_after_a_lost_lease_counts_that_one_as_lost() {
     let fixture = uncontended_fixture().await;
     let (lost, token) = fixture.hold(TTL).await;
@@ -146,6 +156,7 @@ async fn g8_a_fast_grant_after_a_lost_lease_counts_that_one_as_lost() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g7_a_batch_releases_only_leases_without_waiters_and_can_be_repeated() {
     let fixture = Fixture::new().await;
     let mut leases = Vec::new();

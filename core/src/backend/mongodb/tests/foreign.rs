@@ -24,6 +24,7 @@ fn foreign_documents() -> Vec<Document> {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g1_a_foreign_document_is_a_conflict_for_every_request_and_stays_unchanged() {
     for foreign in foreign_documents() {
         let fixture = Fixture::new().await;
@@ -53,6 +54,7 @@ async fn g1_a_foreign_document_is_a_conflict_for_every_request_and_stays_unchang
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g1_a_newer_schema_version_is_not_touched() {
     let fixture = Fixture::new().await;
     let newer = doc! { "_id": "n", "v": 2, "everything": "else" };
@@ -70,6 +72,7 @@ async fn g1_a_newer_schema_version_is_not_touched() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g1_a_collation_that_mixes_up_names_is_a_conflict() {
     let fixture = Fixture::new().await;
     let store = &fixture.mongo.inner.store;

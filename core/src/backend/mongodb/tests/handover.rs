@@ -4,6 +4,7 @@
 use super::*;
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g5_a_release_hands_the_lock_to_the_first_waiter_for_the_claim_window() {
     let fixture = Fixture::new().await;
     let (holder, token) = fixture.hold(TTL).await;
@@ -33,6 +34,7 @@ async fn g5_a_release_hands_the_lock_to_the_first_waiter_for_the_claim_window() 
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g4_a_short_ttl_bounds_the_claim_window() {
     let fixture = Fixture::new().await;
     let (holder, token) = fixture.hold(TTL).await;
@@ -47,6 +49,7 @@ async fn g4_a_short_ttl_bounds_the_claim_window() {
 /// A release can wait on the server while a newer poll of the waiter completes. Then the claim
 /// window starts at that poll.
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g1_the_claim_window_starts_at_the_waiters_last_heartbeat() {
     for by_release in [true, false] {
         let fixture = Fixture::new().await;
@@ -67,6 +70,7 @@ async fn g1_the_claim_window_starts_at_the_waiters_last_heartbeat() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g5_a_newcomer_never_passes_the_queue_of_a_free_lock() {
     for mode in [AcquireMode::Enqueue, AcquireMode::Try] {
         let fixture = Fixture::new().await;
@@ -87,6 +91,7 @@ async fn g5_a_newcomer_never_passes_the_queue_of_a_free_lock() {
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-core"]
 async fn g4_dead_waiters_are_skipped_and_removed_slow() {
     for by_release in [true, false] {
         let fixture = Fixture::new().await;
@@ -113,6 +118,7 @@ async fn g4_dead_waiters_are_skipped_and_removed_slow() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g4_a_late_poll_keeps_a_queue_entry_that_was_not_skipped_yet() {
     let fixture = Fixture::new().await;
     fixture.hold(TTL).await;
@@ -128,6 +134,7 @@ async fn g4_a_late_poll_keeps_a_queue_entry_that_was_not_skipped_yet() {
 
 /// Otherwise, each waiter of a dead process would cost the others a claim window.
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g4_an_unclaimed_handover_evicts_its_clients_waiters_unless_they_polled_since() {
     let fixture = Fixture::new().await;
     let (died, lives) = (fixture.client().await, fixture.client().await);
@@ -153,6 +160,7 @@ async fn g4_an_unclaimed_handover_evicts_its_clients_waiters_unless_they_polled_
 
 /// The holder's client was alive after the grant, even if its other waiters polled earlier.
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g4_a_claimed_lease_that_expires_evicts_no_waiter() {
     let fixture = Fixture::new().await;
     let other = fixture.client().await;
@@ -167,6 +175,7 @@ async fn g4_a_claimed_lease_that_expires_evicts_no_waiter() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g5_a_revoked_handover_evicts_no_waiter() {
     let fixture = Fixture::new().await;
     let other = fixture.client().await;
@@ -183,6 +192,7 @@ async fn g5_a_revoked_handover_evicts_no_waiter() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g4_an_attempt_evicts_no_waiter_of_its_own_client() {
     let fixture = Fixture::new().await;
     let (holder, token) = fixture.hold(TTL).await;
@@ -198,6 +208,7 @@ async fn g4_an_attempt_evicts_no_waiter_of_its_own_client() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g5_a_withdrawn_waiters_attempt_hands_over_a_free_lock() {
     let fixture = Fixture::new().await;
     let [ended, waiting] = [waiter("n", TTL), waiter("n", TTL)];
@@ -210,6 +221,7 @@ async fn g5_a_withdrawn_waiters_attempt_hands_over_a_free_lock() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g8_a_missed_claim_is_gone_and_fails_no_retry_of_the_release() {
     let fixture = Fixture::new().await;
     let (holder, token) = fixture.hold(TTL).await;
@@ -222,6 +234,7 @@ async fn g8_a_missed_claim_is_gone_and_fails_no_retry_of_the_release() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g5_a_claim_restarts_the_claim_windows_of_its_own_handover_only() {
     let fixture = Fixture::new().await;
     let (holder, token) = fixture.hold(TTL).await;

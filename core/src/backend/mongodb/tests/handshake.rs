@@ -14,6 +14,7 @@ async fn g10_nothing_is_sent_before_the_settings_are_checked() {
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-core"]
 async fn g4_a_server_that_is_not_there_is_reported_within_the_connect_timeout_slow() {
     let start = Instant::now();
     let error =
@@ -28,6 +29,7 @@ async fn g4_a_server_that_is_not_there_is_reported_within_the_connect_timeout_sl
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-core"]
 async fn g4_a_direct_connection_to_a_secondary_is_rejected_slow() {
     let fixture = Fixture::new().await;
     let hello =
@@ -45,6 +47,7 @@ async fn g4_a_direct_connection_to_a_secondary_is_rejected_slow() {
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-core"]
 async fn g7_a_closed_client_says_so_and_closing_takes_no_time_slow() {
     let fixture = Fixture::new().await;
     let start = Instant::now();

@@ -47,6 +47,7 @@ fn owners(waiters: &[&LockRequest]) -> Vec<String> {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g1_g5_readers_share_and_a_writer_excludes_them_in_its_turn() {
     let fixture = Fixture::new().await;
     let [(first, first_token), (second, second_token)] =
@@ -74,6 +75,7 @@ async fn g1_g5_readers_share_and_a_writer_excludes_them_in_its_turn() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g1_each_lease_keeps_to_its_own_limit_and_to_that_of_the_others() {
     let fixture = Fixture::new().await;
     let [(three, token), (five, _)] =
@@ -92,6 +94,7 @@ async fn g1_each_lease_keeps_to_its_own_limit_and_to_that_of_the_others() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g4_a_lease_among_others_expires_alone_if_it_is_not_renewed() {
     let fixture = Fixture::new().await;
     let [(dead, dead_token), (alive, token)] =
@@ -112,6 +115,7 @@ async fn g4_a_lease_among_others_expires_alone_if_it_is_not_renewed() {
 
 /// The reads rely on these times: the expiry of the first lease, and that of the first waiter.
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g4_the_document_says_when_a_poll_may_succeed() {
     let fixture = Fixture::new().await;
     let short = waiter_with_limit("n", ms(9_000), "", 2);
@@ -133,6 +137,7 @@ async fn g4_the_document_says_when_a_poll_may_succeed() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g4_readers_behind_a_writer_that_withdraws_or_dies_are_admitted() {
     for dies in [false, true] {
         let fixture = Fixture::new().await;
@@ -150,6 +155,7 @@ async fn g4_readers_behind_a_writer_that_withdraws_or_dies_are_admitted() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g6_a_forced_release_ends_all_leases_that_exist() {
     let fixture = Fixture::new().await;
     let holders = [fixture.hold_limited(2).await, fixture.hold_limited(2).await];
@@ -166,6 +172,7 @@ async fn g6_a_forced_release_ends_all_leases_that_exist() {
 
 /// Another client may acquire a lease between the read and the update.
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g6_a_forced_release_ends_no_lease_that_came_later() {
     let fixture = Fixture::new().await;
     let (seen, token) = fixture.hold_limited(2).await;
@@ -176,6 +183,7 @@ async fn g6_a_forced_release_ends_no_lease_that_came_later() {
 
 /// With `min_hold`, a released lease still blocks the name, but no renewal extends it.
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g1_a_released_lease_counts_until_its_cooldown_ends() {
     for limit in [1, 2] {
         let fixture = Fixture::new().await;
@@ -201,6 +209,7 @@ async fn g1_a_released_lease_counts_until_its_cooldown_ends() {
 
 /// More leases would slow down each update on the document.
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g1_a_name_has_at_most_1024_leases() {
     let fixture = Fixture::new().await;
     fixture.hold_limited(NO_LIMIT).await;
@@ -218,6 +227,7 @@ async fn g1_a_name_has_at_most_1024_leases() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g8_a_dead_holder_fails_no_release_of_a_healthy_one() {
     for (limit, cooldown) in [(5, Duration::ZERO), (NO_LIMIT, TTL)] {
         let fixture = Fixture::new().await;

@@ -3,6 +3,7 @@
 use super::*;
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g8_a_repeated_release_gets_the_correct_reply() {
     let fixture = Fixture::new().await;
     let (first, token) = fixture.hold(TTL).await;
@@ -26,6 +27,7 @@ async fn g8_a_repeated_release_gets_the_correct_reply() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g8_a_release_without_a_document_or_with_a_newer_token_replies_unknown() {
     let fixture = Fixture::new().await;
     let (waiter, token) = fixture.hold(TTL).await;
@@ -39,6 +41,7 @@ async fn g8_a_release_without_a_document_or_with_a_newer_token_replies_unknown()
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g8_a_released_lease_stays_released_after_a_handover() {
     let fixture = Fixture::new().await;
     let (holder, token) = fixture.hold(TTL).await;
@@ -49,6 +52,7 @@ async fn g8_a_released_lease_stays_released_after_a_handover() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g7_a_withdrawal_removes_the_queue_entry_and_releases_a_pending_grant() {
     let fixture = Fixture::new().await;
     let (holder, token) = fixture.hold(TTL).await;
@@ -68,6 +72,7 @@ async fn g7_a_withdrawal_removes_the_queue_entry_and_releases_a_pending_grant() 
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g4_any_release_hands_over_a_free_lock() {
     let fixture = Fixture::new().await;
     fixture.hold(TTL).await;
@@ -79,6 +84,7 @@ async fn g4_any_release_hands_over_a_free_lock() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g6_a_foreign_release_leaves_the_holder_alone() {
     let fixture = Fixture::new().await;
     let (holder, token) = fixture.hold(TTL).await;
@@ -89,6 +95,7 @@ async fn g6_a_foreign_release_leaves_the_holder_alone() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g7_tombstones_are_written_only_when_asked_for_and_their_number_is_bounded() {
     let fixture = Fixture::new().await;
     let (holder, token) = fixture.hold(TTL).await;

@@ -15,6 +15,7 @@ async fn renew(fixture: &Fixture, leases: Vec<Renewal>) -> Vec<RenewReply> {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g2_a_renewal_sets_a_full_ttl() {
     let fixture = Fixture::new().await;
     let (holder, token) = fixture.hold(TTL).await;
@@ -27,6 +28,7 @@ async fn g2_a_renewal_sets_a_full_ttl() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g1_a_delayed_renewal_never_shortens_a_lease() {
     let fixture = Fixture::new().await;
     let (holder, token) = fixture.hold(TTL).await;
@@ -36,6 +38,7 @@ async fn g1_a_delayed_renewal_never_shortens_a_lease() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g6_a_renewal_never_revives_or_re_creates() {
     let fixture = Fixture::new().await;
     let (holder, token) = fixture.hold(TTL).await;
@@ -59,6 +62,7 @@ async fn g6_a_renewal_never_revives_or_re_creates() {
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-core"]
 async fn g2_each_lease_of_a_batch_gets_its_own_reply_slow() {
     let fixture = Fixture::new().await;
     let mut leases = Vec::new();

@@ -51,7 +51,7 @@ fn g4_a_read_wakes_waiters_that_left_the_queue_and_one_waiter_after_an_expiry() 
 }
 
 #[test]
-fn a_queue_that_moves_slowly_is_read_less_often() {
+fn a_queue_that_rarely_moves_is_read_less_often() {
     for (ahead, read_at) in [(19, 200), (27, 600)] {
         let mut table = WaiterTable::default();
         let position = |ahead| Position { ahead, expires_in_ms: 30_000 };

@@ -73,6 +73,7 @@ async fn wait_for_stream(fixture: &Fixture) -> i64 {
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-core"]
 async fn g5_a_release_wakes_only_the_next_holder_slow() {
     let fixture = Fixture::new().await;
     let (holder, token) = fixture.hold(TTL).await;
@@ -91,6 +92,7 @@ async fn g5_a_release_wakes_only_the_next_holder_slow() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g5_events_reach_waiters_of_other_clients() {
     let fixture = Fixture::new().await;
     let (other, registry) = connect(&fixture.url, &fixture.collection).await;
@@ -107,6 +109,7 @@ async fn g5_events_reach_waiters_of_other_clients() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g5_a_release_wakes_a_waiter_of_its_own_client_without_events_or_reads() {
     let fixture = Fixture::standalone().await;
     let (holder, token) = fixture.hold(TTL).await;
@@ -120,6 +123,7 @@ async fn g5_a_release_wakes_a_waiter_of_its_own_client_without_events_or_reads()
 
 /// The server would keep the stream for minutes, with megabytes of memory.
 #[tokio::test]
+#[ignore = "slow: make test-core"]
 async fn g7_a_closed_or_dropped_client_leaves_no_stream_on_the_server_slow() {
     let fixture = Fixture::new().await;
     fixture.hold(LONG_TTL).await;
@@ -145,6 +149,7 @@ async fn g7_a_closed_or_dropped_client_leaves_no_stream_on_the_server_slow() {
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-core"]
 async fn g4_a_grant_while_no_stream_was_open_is_found_when_it_opens_again_slow() {
     let fixture = Fixture::new().await;
     let (holder, token) = fixture.hold(TTL).await;
@@ -167,6 +172,7 @@ async fn g4_a_grant_while_no_stream_was_open_is_found_when_it_opens_again_slow()
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g4_a_grant_from_before_the_first_stream_is_found_when_it_opens() {
     let fixture = Fixture::new().await;
     let (holder, _) = fixture.hold(TTL).await;
@@ -178,6 +184,7 @@ async fn g4_a_grant_from_before_the_first_stream_is_found_when_it_opens() {
 
 /// Simulates a connection that died silently.
 #[tokio::test]
+#[ignore = "slow: make test-core"]
 async fn g4_a_stream_that_falls_silent_is_replaced_slow() {
     let fixture =
         Fixture::at(&format!("{}&appName=silent", url("FENCELOCK_TEST_MONGODB_URL"))).await;
@@ -205,6 +212,7 @@ async fn g4_a_stream_that_falls_silent_is_replaced_slow() {
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-core"]
 async fn g4_a_pool_size_of_one_in_the_url_does_not_stall_locks_slow() {
     let fixture =
         Fixture::at(&format!("{}&maxPoolSize=1", url("FENCELOCK_TEST_MONGODB_URL"))).await;
@@ -224,6 +232,7 @@ async fn g4_a_pool_size_of_one_in_the_url_does_not_stall_locks_slow() {
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-core"]
 async fn g4_a_dropped_collection_wakes_all_waiters_slow() {
     let fixture = Fixture::new().await;
     fixture.hold(TTL).await;
@@ -237,6 +246,7 @@ async fn g4_a_dropped_collection_wakes_all_waiters_slow() {
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-core"]
 async fn g4_the_first_waiter_is_woken_when_the_lease_expires_slow() {
     let fixture = Fixture::new().await;
     let waiting = waiter("n", TTL);
@@ -249,6 +259,7 @@ async fn g4_the_first_waiter_is_woken_when_the_lease_expires_slow() {
 
 /// The claim window ends long before any waiter's next poll.
 #[tokio::test]
+#[ignore = "slow: make test-core"]
 async fn g4_a_dead_process_with_two_waiters_costs_one_claim_window_slow() {
     let fixture = Fixture::new().await;
     let (holder, token) = fixture.hold(LONG_TTL).await;
@@ -266,6 +277,7 @@ async fn g4_a_dead_process_with_two_waiters_costs_one_claim_window_slow() {
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-core"]
 async fn g4_a_waiter_behind_a_dead_one_is_woken_too_slow() {
     let fixture = Fixture::new().await;
     fixture.hold(ms(6_000)).await;
@@ -280,6 +292,7 @@ async fn g4_a_waiter_behind_a_dead_one_is_woken_too_slow() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g4_a_standalone_server_is_read_until_the_lock_is_granted() {
     let fixture = Fixture::standalone().await;
     let (holder, token) = fixture.hold(TTL).await;
@@ -295,6 +308,7 @@ async fn g4_a_standalone_server_is_read_until_the_lock_is_granted() {
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-core"]
 async fn g1_malformed_events_are_ignored_slow() {
     let fixture = Fixture::new().await;
     let (holder, token) = fixture.hold(TTL).await;
@@ -321,6 +335,7 @@ async fn g1_malformed_events_are_ignored_slow() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g4_a_cooldown_wakes_the_first_waiter() {
     let fixture = Fixture::new().await;
     let other = fixture.client().await;
@@ -360,6 +375,7 @@ async fn g4_a_cooldown_wakes_the_first_waiter() {
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-core"]
 async fn a_failed_read_wakes_each_waiter_once_slow() {
     let fixture = Fixture::new().await;
     fixture.hold(LONG_TTL).await;

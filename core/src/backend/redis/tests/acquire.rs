@@ -6,6 +6,7 @@ use crate::protocol::messages::Renewal;
 use crate::protocol::timing::Validity;
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g1_acquiring_a_free_lock_sets_an_expiry_on_every_key() {
     let mut fixture = Fixture::new().await;
     let before = fixture.micros();
@@ -22,6 +23,7 @@ async fn g1_acquiring_a_free_lock_sets_an_expiry_on_every_key() {
 
 /// The old primary's clock is 10 s ahead, and the new primary doesn't know the last grant.
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g3_a_client_that_saw_a_token_gets_a_higher_one_from_a_new_primary_that_is_behind() {
     for queue in [false, true] {
         let mut fixture = Fixture::new().await;
@@ -43,6 +45,7 @@ async fn g3_a_client_that_saw_a_token_gets_a_higher_one_from_a_new_primary_that_
 
 /// If a lease only overwrote the record, it would expire ten minutes after the first lease.
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g3_the_token_record_of_a_lock_in_use_does_not_expire() {
     let mut fixture = Fixture::new().await;
     let record = keys("n").record;
@@ -57,6 +60,7 @@ async fn g3_the_token_record_of_a_lock_in_use_does_not_expire() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g1_a_held_lock_is_not_granted_to_others() {
     let mut fixture = Fixture::new().await;
     fixture.hold(TTL).await;
@@ -78,6 +82,7 @@ async fn g1_a_held_lock_is_not_granted_to_others() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g8_a_repeated_enqueue_is_granted_the_same_lease_for_a_full_ttl() {
     let mut fixture = Fixture::new().await;
     let (waiter, token) = fixture.hold(TTL).await;
@@ -93,6 +98,7 @@ async fn g8_a_repeated_enqueue_is_granted_the_same_lease_for_a_full_ttl() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g8_a_lease_whose_record_was_lost_gets_one_again() {
     let mut fixture = Fixture::new().await;
     let (waiter, first) = fixture.hold(TTL).await;
@@ -105,6 +111,7 @@ async fn g8_a_lease_whose_record_was_lost_gets_one_again() {
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-core"]
 async fn g8_a_repeated_enqueue_keeps_its_position_and_is_a_heartbeat_slow() {
     let mut fixture = Fixture::new().await;
     fixture.hold(TTL).await;
@@ -124,6 +131,7 @@ async fn g8_a_repeated_enqueue_keeps_its_position_and_is_a_heartbeat_slow() {
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-core"]
 async fn g4_a_poll_is_a_heartbeat_and_extends_the_queues_ttl_slow() {
     let mut fixture = Fixture::new().await;
     fixture.hold(TTL).await;
@@ -142,6 +150,7 @@ async fn g4_a_poll_is_a_heartbeat_and_extends_the_queues_ttl_slow() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g7_a_poll_never_enqueues() {
     let mut fixture = Fixture::new().await;
     let waiter = waiter("n", TTL);
@@ -155,6 +164,7 @@ async fn g7_a_poll_never_enqueues() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g7_an_enqueue_after_its_withdrawal_finds_the_tombstone() {
     let mut fixture = Fixture::new().await;
     let late = waiter("n", TTL);
@@ -173,6 +183,7 @@ async fn g7_an_enqueue_after_its_withdrawal_finds_the_tombstone() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g7_an_enqueue_after_its_withdrawal_does_not_take_a_free_lock() {
     let mut fixture = Fixture::new().await;
     let [late, waiting] = [waiter("n", TTL), waiter("n", TTL)];
@@ -185,6 +196,7 @@ async fn g7_an_enqueue_after_its_withdrawal_does_not_take_a_free_lock() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g1_a_foreign_holder_blocks_the_lock_and_is_reported_as_foreign() {
     let mut fixture = Fixture::new().await;
     let lock = keys("n").lock;
@@ -201,6 +213,7 @@ async fn g1_a_foreign_holder_blocks_the_lock_and_is_reported_as_foreign() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g1_a_foreign_holder_without_an_expiry_has_no_remaining_time() {
     let mut fixture = Fixture::new().await;
     fixture.set(keys("n").lock, "forever");
@@ -215,6 +228,7 @@ async fn g1_a_foreign_holder_without_an_expiry_has_no_remaining_time() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g1_a_newer_layout_is_unsupported_and_left_untouched() {
     let mut fixture = Fixture::new().await;
     let lock = keys("n").lock;
@@ -227,6 +241,7 @@ async fn g1_a_newer_layout_is_unsupported_and_left_untouched() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g1_a_key_of_another_type_is_a_conflict_before_anything_is_written() {
     let mut fixture = Fixture::new().await;
     let lock = keys("n").lock;
@@ -248,6 +263,7 @@ async fn g1_a_key_of_another_type_is_a_conflict_before_anything_is_written() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g3_tokens_grow_over_releases_expiry_and_loss_of_data() {
     let mut fixture = Fixture::new().await;
     let mut last = 0;
@@ -264,6 +280,7 @@ async fn g3_tokens_grow_over_releases_expiry_and_loss_of_data() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g3_tokens_grow_although_the_servers_clock_is_set_back() {
     let mut fixture = Fixture::new().await;
     let ahead = fixture.micros() + 3_600_000_000;
@@ -277,6 +294,7 @@ async fn g3_tokens_grow_although_the_servers_clock_is_set_back() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g3_the_fast_path_and_a_resume_skip_the_last_block() {
     let mut fixture = Fixture::new().await;
     let ahead = fixture.micros() + 3_600_000_000;
@@ -295,6 +313,7 @@ async fn g3_the_fast_path_and_a_resume_skip_the_last_block() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g3_the_token_record_lasts_until_the_clock_has_passed_its_token() {
     for limit in [1, 2] {
         let mut fixture = Fixture::new().await;
@@ -329,6 +348,7 @@ async fn g3_the_token_record_lasts_until_the_clock_has_passed_its_token() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g3_large_tokens_are_not_rounded() {
     let mut fixture = Fixture::new().await;
     // Slightly below the largest integer that a double can hold exactly.
@@ -345,6 +365,7 @@ async fn g3_large_tokens_are_not_rounded() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g5_a_clock_set_back_does_not_reorder_the_queue() {
     let mut fixture = Fixture::new().await;
     fixture.hold(TTL).await;
@@ -359,6 +380,7 @@ async fn g5_a_clock_set_back_does_not_reorder_the_queue() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g10_names_are_data_and_never_part_of_a_script_or_pattern() {
     let mut fixture = Fixture::new().await;
     let names = ["a\" b", "'", "]] --", "*", "a?[b]\\", "\r\nSET x y\r\n", "🔒", "{x}", "%s%.0f"];

@@ -20,6 +20,7 @@ impl Fixture {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn inspect_shows_holder_and_queue() {
     let mut fixture = Fixture::new().await;
     let (holder, token) = fixture.hold(TTL).await;
@@ -47,6 +48,7 @@ async fn inspect_shows_holder_and_queue() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn inspect_shows_free_and_foreign_locks() {
     let mut fixture = Fixture::new().await;
     let info = fixture.inspect("n").await.unwrap();
@@ -71,6 +73,7 @@ async fn inspect_shows_free_and_foreign_locks() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn list_shows_only_locks_with_holders_or_waiters() {
     let mut fixture = Fixture::new().await;
     let mut expected = vec![];
@@ -105,6 +108,7 @@ async fn list_shows_only_locks_with_holders_or_waiters() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn list_with_an_empty_prefix_shows_only_locks_of_this_library() {
     let mut fixture = Fixture::new().await;
     fixture.redis = connect_with_prefix(&fixture.server.url(), "").await;
@@ -118,6 +122,7 @@ async fn list_with_an_empty_prefix_shows_only_locks_of_this_library() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn list_takes_the_prefix_literally() {
     let mut fixture = Fixture::new().await;
     for (prefix, other) in [("a*b?", "axxbxn"), ("[a-c]:", "b:n"), ("\\d", "dn"), ("^]-", "^n")] {
@@ -130,6 +135,7 @@ async fn list_takes_the_prefix_literally() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn force_release_ends_the_lease_notifies_its_client_and_hands_over() {
     let mut fixture = Fixture::new().await;
     let mut listener = raw(fixture.server.port());
@@ -155,6 +161,7 @@ async fn force_release_ends_the_lease_notifies_its_client_and_hands_over() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn force_release_ends_a_foreign_lease_but_not_a_newer_layout() {
     let mut fixture = Fixture::new().await;
     fixture.set(keys("n").lock, b"\xff\x00 any bytes".to_vec());
@@ -166,6 +173,7 @@ async fn force_release_ends_a_foreign_lease_but_not_a_newer_layout() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g6_force_release_never_ends_a_newer_lease_than_it_read() {
     let mut fixture = Fixture::new().await;
     let (holder, _) = fixture.hold(TTL).await;

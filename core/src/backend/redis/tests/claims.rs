@@ -15,6 +15,7 @@ async fn queue_new(redis: &Redis, limit: u32) -> Arc<LockRequest> {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g4_a_dead_client_costs_one_claim_window_with_any_number_of_waiters() {
     for (limit, count) in [(1, 2), (2, 5), (NO_LIMIT, 250)] {
         let mut fixture = Fixture::new().await;
@@ -32,6 +33,7 @@ async fn g4_a_dead_client_costs_one_claim_window_with_any_number_of_waiters() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g5_a_missed_claim_spares_the_calling_client_and_waiters_that_missed_one_before() {
     for is_own_call in [false, true] {
         let mut fixture = Fixture::new().await;
@@ -54,6 +56,7 @@ async fn g5_a_missed_claim_spares_the_calling_client_and_waiters_that_missed_one
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g4_only_a_handover_after_a_quiet_second_wakes_each_client() {
     for is_quiet in [false, true] {
         let mut fixture = Fixture::new().await;
@@ -70,6 +73,7 @@ async fn g4_only_a_handover_after_a_quiet_second_wakes_each_client() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g8_an_expired_reservation_is_lost_and_the_lease_before_it_stays_released() {
     for limit in [1, NO_LIMIT] {
         let mut fixture = Fixture::new().await;
@@ -91,6 +95,7 @@ async fn g8_an_expired_reservation_is_lost_and_the_lease_before_it_stays_release
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g4_a_release_that_may_not_publish_wakes_the_waiter_of_its_own_client() {
     let mut fixture = Fixture::new().await;
     let (holder, token) = fixture.hold(TTL).await;
@@ -103,6 +108,7 @@ async fn g4_a_release_that_may_not_publish_wakes_the_waiter_of_its_own_client() 
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-core"]
 async fn g5_readers_keep_their_reservations_while_their_client_keeps_claiming_slow() {
     let fixture = Fixture::new().await;
     let (holder, token) = fixture.hold(TTL).await;

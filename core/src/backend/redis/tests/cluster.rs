@@ -37,6 +37,7 @@ fn clients(nodes: &[RedisServer], prefix: &str) -> Vec<Redis> {
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-core"]
 async fn g1_every_script_runs_on_the_node_of_its_lock_key_whatever_the_name_slow() {
     let nodes = start_cluster();
     for node in &nodes {

@@ -13,6 +13,7 @@ async fn attempt(redis: &Redis, limit: Duration) -> Option<crate::Result<Acquire
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-core"]
 async fn g4_a_connection_that_was_closed_while_idle_costs_no_request_slow() {
     let mut fixture = Fixture::new().await;
     for _ in 0..5 {
@@ -24,6 +25,7 @@ async fn g4_a_connection_that_was_closed_while_idle_costs_no_request_slow() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g4_requests_continue_after_a_restart_of_the_server() {
     let mut fixture = Fixture::new().await;
     fixture.server.kill();
@@ -37,6 +39,7 @@ async fn g4_requests_continue_after_a_restart_of_the_server() {
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-core"]
 async fn g4_a_black_hole_costs_one_request_and_not_minutes_slow() {
     let server = RedisServer::start();
     let proxy = Proxy::to(server.port());
@@ -51,6 +54,7 @@ async fn g4_a_black_hole_costs_one_request_and_not_minutes_slow() {
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-core"]
 async fn g4_short_requests_find_a_black_hole_together_slow() {
     let server = RedisServer::start();
     let proxy = Proxy::to(server.port());
@@ -66,6 +70,7 @@ async fn g4_short_requests_find_a_black_hole_together_slow() {
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-core"]
 async fn g4_dropped_requests_do_not_replace_a_working_connection_slow() {
     let server = RedisServer::start();
     let proxy = Proxy::to(server.port());
@@ -83,6 +88,7 @@ async fn g4_dropped_requests_do_not_replace_a_working_connection_slow() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g4_a_reply_that_came_while_the_runtime_was_blocked_counts() {
     let fixture = Fixture::new().await;
     fixture.try_acquire(&waiter("n", TTL)).await;
@@ -97,6 +103,7 @@ async fn g4_a_reply_that_came_while_the_runtime_was_blocked_counts() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g4_a_frozen_server_replies_when_it_resumes() {
     let fixture = Fixture::new().await;
     fixture.server.freeze();
@@ -111,6 +118,7 @@ async fn g4_a_frozen_server_replies_when_it_resumes() {
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-core"]
 async fn g4_waiting_requests_share_one_attempt_to_connect_and_its_error_slow() {
     // The listener closes each connection at once, so that every attempt fails and is counted.
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -139,6 +147,7 @@ async fn g4_waiting_requests_share_one_attempt_to_connect_and_its_error_slow() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g4_a_request_timeout_does_not_cancel_connecting() {
     let server = RedisServer::start();
     server.freeze();
@@ -154,6 +163,7 @@ async fn g4_a_request_timeout_does_not_cancel_connecting() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g8_a_closed_client_sends_nothing_more() {
     let mut fixture = Fixture::new().await;
     fixture.hold(TTL).await;
@@ -169,6 +179,7 @@ async fn g8_a_closed_client_sends_nothing_more() {
 }
 
 #[test]
+#[ignore = "needs a server: make test-core"]
 fn g8_a_backend_outlives_the_runtime_it_connected_in() {
     let server = RedisServer::start();
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -180,6 +191,7 @@ fn g8_a_backend_outlives_the_runtime_it_connected_in() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn idle_clients_send_nothing() {
     let mut fixture = Fixture::new().await;
     let (waiter, token) = fixture.hold(TTL).await;

@@ -7,6 +7,7 @@ use crate::protocol::messages::{ReleaseReply, RenewReply, Renewal};
 use crate::protocol::timing::Validity;
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g7_a_full_server_rejects_new_leases_and_nothing_else() {
     let mut fixture = Fixture::new().await;
     let (first, first_token) = fixture.hold(TTL).await;
@@ -43,6 +44,7 @@ async fn g7_a_full_server_rejects_new_leases_and_nothing_else() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g10_the_error_says_that_a_server_is_a_read_only_replica() {
     let primary = RedisServer::start();
     let port = primary.port().to_string();
@@ -61,6 +63,7 @@ async fn g10_the_error_says_that_a_server_is_a_read_only_replica() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g10_a_primary_without_its_replicas_is_unavailable_for_a_while() {
     let mut fixture = Fixture::new().await;
     let () = fixture.command(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
@@ -70,6 +73,7 @@ async fn g10_a_primary_without_its_replicas_is_unavailable_for_a_while() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g10_the_error_says_that_a_server_cannot_save() {
     let mut fixture = Fixture::new().await;
     let (_, dir): (String, String) = fixture.command(&["CONFIG", "GET", "dir"]);
@@ -87,6 +91,7 @@ async fn g10_the_error_says_that_a_server_cannot_save() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g10_a_server_that_runs_a_long_script_is_unavailable_for_a_while() {
     let mut fixture = Fixture::new().await;
     let (_, token) = fixture.hold(TTL).await;
@@ -112,6 +117,7 @@ async fn g10_a_server_that_runs_a_long_script_is_unavailable_for_a_while() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g10_a_server_that_quotes_the_handshake_does_not_reveal_the_password() {
     let server = RedisServer::start_with(&["--rename-command", "HELLO", ""]);
     // Redis quotes only the start of such a long password.
@@ -122,6 +128,7 @@ async fn g10_a_server_that_quotes_the_handshake_does_not_reveal_the_password() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g1_a_shared_lease_that_lacks_an_entry_admits_no_writer() {
     let mut fixture = Fixture::new().await;
     let reader = limited("n", TTL, 2);
@@ -132,6 +139,7 @@ async fn g1_a_shared_lease_that_lacks_an_entry_admits_no_writer() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g3_a_token_that_cannot_rise_is_an_error_and_does_not_spread_to_other_names() {
     let mut fixture = Fixture::new().await;
     fixture.hold(TTL).await;
@@ -146,6 +154,7 @@ async fn g3_a_token_that_cannot_rise_is_an_error_and_does_not_spread_to_other_na
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g3_a_token_just_below_the_limit_leaves_other_names_room_to_rise() {
     for stored in [Token::LIMIT - 32, Token::LIMIT / 2 - 32] {
         let mut fixture = Fixture::new().await;
@@ -163,6 +172,7 @@ async fn g3_a_token_just_below_the_limit_leaves_other_names_room_to_rise() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g4_a_demoted_primary_is_an_outage_for_renewals_and_for_a_first_acquire() {
     let mut fixture = Fixture::new().await;
     let unused = fixture.client().await;

@@ -4,6 +4,7 @@ use super::*;
 use crate::protocol::messages::ReleaseReply;
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g5_a_release_hands_over_to_the_first_waiter_and_notifies_its_client() {
     let mut fixture = Fixture::new().await;
     let other = fixture.client().await;
@@ -38,6 +39,7 @@ async fn g5_a_release_hands_over_to_the_first_waiter_and_notifies_its_client() {
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-core"]
 async fn g4_a_handover_grants_the_claim_window_and_not_the_ttl_slow() {
     for (ttl, missed_claim, window) in
         [(ms(3_600_000), false, ms(1_000)), (TTL, true, ms(6_000)), (ms(2_000), true, ms(2_000))]
@@ -60,6 +62,7 @@ async fn g4_a_handover_grants_the_claim_window_and_not_the_ttl_slow() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g4_a_dead_waiter_is_skipped() {
     let mut fixture = Fixture::new().await;
     let (holder, token) = fixture.hold(TTL).await;
@@ -74,6 +77,7 @@ async fn g4_a_dead_waiter_is_skipped() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g4_a_waiter_that_polls_in_time_stays_alive_however_long_it_waits() {
     let mut fixture = Fixture::new().await;
     let (holder, token) = fixture.hold(TTL).await;
@@ -97,6 +101,7 @@ async fn g4_a_waiter_that_polls_in_time_stays_alive_however_long_it_waits() {
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-core"]
 async fn g5_a_newcomer_that_finds_the_lock_free_does_not_jump_the_queue_slow() {
     let mut fixture = Fixture::new().await;
     let (_, token) = fixture.hold(TTL).await;
@@ -114,6 +119,7 @@ async fn g5_a_newcomer_that_finds_the_lock_free_does_not_jump_the_queue_slow() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g5_a_try_does_not_jump_the_queue() {
     let mut fixture = Fixture::new().await;
     fixture.hold(TTL).await;
@@ -126,6 +132,7 @@ async fn g5_a_try_does_not_jump_the_queue() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g4_newcomers_and_tries_do_not_wait_behind_dead_waiters() {
     for mode in [AcquireMode::Enqueue, AcquireMode::Try] {
         let mut fixture = Fixture::new().await;
@@ -142,6 +149,7 @@ async fn g4_newcomers_and_tries_do_not_wait_behind_dead_waiters() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g4_the_first_waiter_takes_a_free_lock_when_it_polls() {
     for mode in [AcquireMode::Enqueue, AcquireMode::Poll] {
         let mut fixture = Fixture::new().await;
@@ -160,6 +168,7 @@ async fn g4_the_first_waiter_takes_a_free_lock_when_it_polls() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g4_any_poll_hands_a_free_lock_to_the_first_waiter() {
     let mut fixture = Fixture::new().await;
     fixture.hold(TTL).await;
@@ -178,6 +187,7 @@ async fn g4_any_poll_hands_a_free_lock_to_the_first_waiter() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g5_a_late_waiter_keeps_its_queue_entry_until_it_is_skipped() {
     for mode in [AcquireMode::Enqueue, AcquireMode::Poll] {
         let mut fixture = Fixture::new().await;
@@ -202,6 +212,7 @@ async fn g5_a_late_waiter_keeps_its_queue_entry_until_it_is_skipped() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g4_a_skipped_waiter_loses_its_queue_entry() {
     let mut fixture = Fixture::new().await;
     let (holder, token) = fixture.hold(TTL).await;
@@ -214,6 +225,7 @@ async fn g4_a_skipped_waiter_loses_its_queue_entry() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g4_many_dead_waiters_are_dropped_a_hundred_at_a_time() {
     let mut fixture = Fixture::new().await;
     let redis = fixture.client().await;
@@ -229,6 +241,7 @@ async fn g4_many_dead_waiters_are_dropped_a_hundred_at_a_time() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g4_malformed_queue_entries_are_dropped() {
     let mut fixture = Fixture::new().await;
     let (holder, token) = fixture.hold(TTL).await;
@@ -243,6 +256,7 @@ async fn g4_malformed_queue_entries_are_dropped() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g5_after_a_del_by_an_administrator_the_queue_continues_in_order() {
     let mut fixture = Fixture::new().await;
     let (holder, token) = fixture.hold(TTL).await;
@@ -257,6 +271,7 @@ async fn g5_after_a_del_by_an_administrator_the_queue_continues_in_order() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g5_waiters_behind_a_foreign_holder_keep_their_order() {
     let mut fixture = Fixture::new().await;
     fixture.set(keys("n").lock, "foreign");

@@ -36,6 +36,7 @@ fn add_user(server: &RedisServer, name: &str, permissions: &[&str]) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn the_minimum_permissions_are_enough_for_everything() {
     let server = RedisServer::start();
     let (redis, registry) = connect(&add_user(&server, "locker", &permissions())).await;
@@ -70,6 +71,7 @@ async fn the_minimum_permissions_are_enough_for_everything() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g10_a_missing_permission_shows_when_the_client_connects() {
     let server = RedisServer::start();
     // The handshake doesn't need these. `+evalsha` is first needed at the first lock, after the
@@ -93,6 +95,7 @@ async fn g10_a_missing_permission_shows_when_the_client_connects() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g10_locks_work_without_the_permissions_for_messages() {
     for missing in FOR_MESSAGES {
         let server = RedisServer::start();
@@ -108,6 +111,7 @@ async fn g10_locks_work_without_the_permissions_for_messages() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g10_without_the_permission_to_scan_only_list_is_rejected() {
     let server = RedisServer::start();
     let (redis, registry) =
@@ -122,6 +126,7 @@ async fn g10_without_the_permission_to_scan_only_list_is_rejected() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g10_another_database_needs_the_permission_to_select_it() {
     let server = RedisServer::start();
     let url = add_user(&server, "locker", &permissions());
@@ -133,6 +138,7 @@ async fn g10_another_database_needs_the_permission_to_select_it() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g10_the_minimum_permissions_work_with_another_prefix() {
     let server = RedisServer::start();
     let theirs: Vec<_> =
@@ -146,6 +152,7 @@ async fn g10_the_minimum_permissions_work_with_another_prefix() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g10_credentials_are_checked_at_once_and_never_shown() {
     let server = RedisServer::start_with(&["--requirepass", "s3cret&%"]);
     let port = server.port();
@@ -211,6 +218,7 @@ async fn g10_urls_are_checked_before_any_io() {
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-core"]
 async fn g10_a_server_that_is_not_there_is_unavailable_at_once_slow() {
     let server = RedisServer::start();
     let (url, unix_url) = (server.url(), server.unix_url());
@@ -277,6 +285,7 @@ async fn g10_the_error_says_that_a_server_is_not_redis() {
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-core"]
 async fn g10_connecting_to_a_silent_server_times_out_slow() {
     let options = ClientOptions::new()
         .connect_timeout(ms(200))
@@ -332,6 +341,7 @@ async fn g10_servers_that_are_too_old_or_lack_commands_are_unsupported() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g10_a_server_at_maxclients_is_unavailable() {
     let server = RedisServer::start();
     let mut raw = raw(server.port());

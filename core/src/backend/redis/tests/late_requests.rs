@@ -57,11 +57,13 @@ async fn check_late_enqueue(wait: Duration, expected: Option<crate::ErrorKind>) 
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-core"]
 async fn g7_a_request_that_arrives_after_its_timeout_finds_the_tombstone_slow() {
     check_late_enqueue(ms(100), Some(crate::ErrorKind::Unavailable)).await;
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-core"]
 async fn g7_a_request_that_arrives_after_the_release_finds_the_tombstone_slow() {
     check_late_enqueue(ms(10_000), None).await;
 }

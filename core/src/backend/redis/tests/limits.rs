@@ -53,6 +53,7 @@ fn owners(waiters: &[&LockRequest]) -> Vec<String> {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g1_g5_readers_share_and_a_writer_excludes_them_in_its_turn() {
     let fixture = Fixture::new().await;
     let [(first, first_token), (second, second_token)] =
@@ -75,6 +76,7 @@ async fn g1_g5_readers_share_and_a_writer_excludes_them_in_its_turn() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g1_each_lease_keeps_to_its_own_limit_and_to_that_of_the_others() {
     let fixture = Fixture::new().await;
     let [(three, token), (five, _)] =
@@ -93,6 +95,7 @@ async fn g1_each_lease_keeps_to_its_own_limit_and_to_that_of_the_others() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g1_other_clients_see_a_holder_for_as_long_as_the_longest_lease() {
     let mut fixture = Fixture::new().await;
     let lock = keys("n").lock;
@@ -116,6 +119,7 @@ async fn g1_other_clients_see_a_holder_for_as_long_as_the_longest_lease() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g4_a_shared_lease_that_is_not_renewed_expires_alone() {
     let mut fixture = Fixture::new().await;
     let [(dead, dead_token), (alive, token)] =
@@ -133,6 +137,7 @@ async fn g4_a_shared_lease_that_is_not_renewed_expires_alone() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g8_an_expired_shared_lease_is_lost_before_and_after_the_next_attempt() {
     for was_noticed in [false, true] {
         let mut fixture = Fixture::new().await;
@@ -155,6 +160,7 @@ async fn g8_an_expired_shared_lease_is_lost_before_and_after_the_next_attempt() 
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g4_readers_behind_a_writer_that_withdraws_or_dies_get_the_lock() {
     for dies in [false, true] {
         let mut fixture = Fixture::new().await;
@@ -179,6 +185,7 @@ async fn g4_readers_behind_a_writer_that_withdraws_or_dies_get_the_lock() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g8_a_repeated_attempt_is_granted_the_same_shared_lease() {
     let fixture = Fixture::new().await;
     let (reader, token) = fixture.hold_limited(NO_LIMIT).await;
@@ -195,6 +202,7 @@ async fn g8_a_repeated_attempt_is_granted_the_same_shared_lease() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g6_a_forced_release_ends_all_leases_that_exist() {
     let fixture = Fixture::new().await;
     let holders = [fixture.hold_limited(2).await, fixture.hold_limited(2).await];
@@ -210,6 +218,7 @@ async fn g6_a_forced_release_ends_all_leases_that_exist() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g7_a_full_server_still_renews_and_releases_shared_leases() {
     let mut fixture = Fixture::new().await;
     let [(first, first_token), (second, second_token)] =
@@ -228,6 +237,7 @@ async fn g7_a_full_server_still_renews_and_releases_shared_leases() {
 
 /// `min_hold` needs this: the name stays taken, and no client renews it.
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g1_a_released_lease_blocks_the_lock_until_its_cooldown_ends() {
     for limit in [1, 2] {
         let mut fixture = Fixture::new().await;
@@ -291,6 +301,7 @@ impl LockRecordContext for FrozenEnv {
 
 /// The scripts and the table of `memory:` give the same replies to a random series of calls.
 #[tokio::test]
+#[ignore = "slow: make test-core"]
 async fn g1_g5_the_scripts_agree_with_the_in_memory_table_slow() {
     const LIMITS: [u32; 5] = [1, 2, 3, 5, NO_LIMIT];
     let fixture = Fixture::new().await;
@@ -361,6 +372,7 @@ async fn g1_g5_the_scripts_agree_with_the_in_memory_table_slow() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g1_no_late_request_shortens_a_lease() {
     const HOUR: Duration = ms(3_600_000);
     let mut shortened = Vec::new();
@@ -389,6 +401,7 @@ async fn g1_no_late_request_shortens_a_lease() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g8_a_shared_lease_stays_released_after_its_cooldown() {
     let mut fixture = Fixture::new().await;
     let (holder, token) = fixture.hold_limited(2).await;
@@ -399,6 +412,7 @@ async fn g8_a_shared_lease_stays_released_after_its_cooldown() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g8_a_dead_holder_fails_no_release_of_a_healthy_one() {
     let mut fixture = Fixture::new().await;
     let healthy = [fixture.hold_limited(5).await, fixture.hold_limited(5).await];
@@ -412,6 +426,7 @@ async fn g8_a_dead_holder_fails_no_release_of_a_healthy_one() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g8_the_newest_lease_stays_lost_after_the_release_of_an_older_one() {
     let mut fixture = Fixture::new().await;
     let [(healthy, older), (dead, newer)] =
@@ -422,6 +437,7 @@ async fn g8_the_newest_lease_stays_lost_after_the_release_of_an_older_one() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g1_a_release_that_may_not_store_its_cooldown_leaves_no_half_of_a_lease() {
     let mut fixture = Fixture::new().await;
     let (reader, token) = fixture.hold_limited(NO_LIMIT).await;
@@ -433,6 +449,7 @@ async fn g1_a_release_that_may_not_store_its_cooldown_leaves_no_half_of_a_lease(
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g1_a_release_that_may_not_store_the_lock_leaves_no_lease_to_claim() {
     let mut fixture = Fixture::new().await;
     let (writer, token) = fixture.hold_limited(1).await;

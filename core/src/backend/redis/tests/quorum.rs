@@ -117,6 +117,7 @@ fn new_owner() -> String {
 }
 
 #[test]
+#[ignore = "needs a server: make test-core"]
 fn g1_a_late_undo_leaves_the_vote_of_a_later_round() {
     let (mut server, owner) = (QuorumNode::start(), new_owner());
     let tokens = [1, 2, 1].map(|round| server.vote(&owner, round));
@@ -130,6 +131,7 @@ fn g1_a_late_undo_leaves_the_vote_of_a_later_round() {
 }
 
 #[test]
+#[ignore = "needs a server: make test-core"]
 fn g1_a_late_undo_leaves_a_vote_that_a_lease_has_renewed() {
     let (mut server, owner) = (QuorumNode::start(), new_owner());
     let token = server.vote(&owner, 1);
@@ -139,6 +141,7 @@ fn g1_a_late_undo_leaves_a_vote_that_a_lease_has_renewed() {
 }
 
 #[test]
+#[ignore = "needs a server: make test-core"]
 fn g2_a_lease_gets_a_spare_vote_before_any_waiter() {
     let (mut server, lease, waiter) = (QuorumNode::start(), new_owner(), new_owner());
     let token = server.vote(&waiter, 1);
@@ -151,6 +154,7 @@ fn g2_a_lease_gets_a_spare_vote_before_any_waiter() {
 }
 
 #[test]
+#[ignore = "needs a server: make test-core"]
 fn g6_a_renewal_gains_no_vote_after_a_release_or_a_forced_release() {
     let (mut server, released, revoked) = (QuorumNode::start(), new_owner(), new_owner());
     assert_eq!(server.release(&released, 7, 0).0, "missing");
@@ -162,6 +166,7 @@ fn g6_a_renewal_gains_no_vote_after_a_release_or_a_forced_release() {
 }
 
 #[test]
+#[ignore = "needs a server: make test-core"]
 fn g4_a_newcomer_gives_way_to_a_long_waiter_until_that_waiter_dies() {
     let (mut server, holder, waiter) = (QuorumNode::start(), new_owner(), new_owner());
     let token = server.vote(&holder, 1);
@@ -175,6 +180,7 @@ fn g4_a_newcomer_gives_way_to_a_long_waiter_until_that_waiter_dies() {
 }
 
 #[test]
+#[ignore = "needs a server: make test-core"]
 fn g3_without_a_record_a_token_comes_from_the_clock() {
     let mut server = QuorumNode::start();
     let before = server.now();
@@ -182,6 +188,7 @@ fn g3_without_a_record_a_token_comes_from_the_clock() {
 }
 
 #[test]
+#[ignore = "needs a server: make test-core"]
 fn g3_a_record_lasts_until_the_clock_has_passed_its_token() {
     let mut server = QuorumNode::start();
     let (owner, token) = (new_owner(), server.now() + 2 * HOUR * 1_000);
@@ -200,6 +207,7 @@ fn g3_a_record_lasts_until_the_clock_has_passed_its_token() {
 }
 
 #[test]
+#[ignore = "needs a server: make test-core"]
 fn g1_a_restarted_server_votes_for_no_waiter_and_no_lease() {
     let mut server = QuorumNode::start();
     server.restart_from_a_snapshot();
@@ -211,6 +219,7 @@ fn g1_a_restarted_server_votes_for_no_waiter_and_no_lease() {
 
 /// The process is the same, but a replica gets its data from another server.
 #[test]
+#[ignore = "needs a server: make test-core"]
 fn g1_a_promoted_replica_gives_no_votes() {
     let mut server = QuorumNode::start();
     server.run::<()>(&["REPLICAOF", "127.0.0.1", "1"]);
@@ -219,6 +228,7 @@ fn g1_a_promoted_replica_gives_no_votes() {
 }
 
 #[test]
+#[ignore = "needs a server: make test-core"]
 fn g3_after_a_restart_a_token_comes_from_the_clock_despite_an_old_record() {
     let mut server = QuorumNode::start();
     let record = server.prefix.keys(&Name::new("n").unwrap()).record();
@@ -230,6 +240,7 @@ fn g3_after_a_restart_a_token_comes_from_the_clock_despite_an_old_record() {
 }
 
 #[test]
+#[ignore = "needs a server: make test-core"]
 fn g4_a_server_returns_to_service_for_good() {
     let mut server = QuorumNode::on(RedisServer::start_with_clock());
     server.run::<()>(&["FLUSHALL"]);
@@ -242,6 +253,7 @@ fn g4_a_server_returns_to_service_for_good() {
 }
 
 #[test]
+#[ignore = "needs a server: make test-core"]
 fn g1_uptime_ends_the_wait_only_of_a_process_that_has_kept_its_data() {
     for (commands, age, expected) in [
         (&[][..], 3_602, "in"),
@@ -280,6 +292,7 @@ fn g1_uptime_ends_the_wait_only_of_a_process_that_has_kept_its_data() {
 }
 
 #[test]
+#[ignore = "needs a server: make test-core"]
 fn g1_a_late_initialization_does_not_count_after_a_restart_or_a_flush() {
     let mut server = QuorumNode::start();
     let (_, _, old_run) = server.status(&["read"], HOUR);
@@ -295,6 +308,7 @@ fn g1_a_late_initialization_does_not_count_after_a_restart_or_a_flush() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: make test-core"]
 async fn g7_a_request_that_arrives_after_its_withdrawal_gets_no_vote_slow() {
     let servers = [0; 3].map(|_| RedisServer::start());
     let quorum = connect_to_quorum(&servers, Arc::default()).await;
@@ -306,6 +320,7 @@ async fn g7_a_request_that_arrives_after_its_withdrawal_gets_no_vote_slow() {
 }
 
 #[test]
+#[ignore = "needs a server: make test-core"]
 fn g1_no_late_request_shortens_a_vote() {
     let mut server = QuorumNode::start();
     let (owner, KeyNames { lock, record, .. }) = (new_owner(), keys("n"));
@@ -323,6 +338,7 @@ fn g1_no_late_request_shortens_a_vote() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: make test-core"]
 async fn g2_g3_a_bare_majority_knows_its_token_and_survives_the_loss_of_a_voter_slow() {
     for is_flushed in [false, true] {
         let mut servers = [0; 3].map(|_| RedisServer::start());
@@ -359,6 +375,7 @@ async fn g2_g3_a_bare_majority_knows_its_token_and_survives_the_loss_of_a_voter_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: make test-core"]
 async fn g4_a_release_wakes_the_waiter_of_its_client_slow() {
     let (servers, events) = ([0; 3].map(|_| RedisServer::start()), Arc::<Registry>::default());
     let quorum = connect_to_quorum(&servers, events.clone()).await;
@@ -371,6 +388,7 @@ async fn g4_a_release_wakes_the_waiter_of_its_client_slow() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: make test-core"]
 async fn g1_uptime_ends_no_wait_while_a_server_is_away_slow() {
     let mut servers = [0; 3].map(|_| RedisServer::start_with_clock());
     let quorum = connect_to_quorum(&servers, Arc::default()).await;

@@ -14,6 +14,7 @@ impl Fixture {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g7_a_release_leaves_only_the_token_record_for_ten_minutes() {
     let mut fixture = Fixture::new().await;
     let (waiter, token) = fixture.hold(TTL).await;
@@ -25,6 +26,7 @@ async fn g7_a_release_leaves_only_the_token_record_for_ten_minutes() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g8_a_repeated_release_gets_a_correct_reply() {
     let mut fixture = Fixture::new().await;
     let (first, first_token) = fixture.hold(TTL).await;
@@ -48,6 +50,7 @@ async fn g8_a_repeated_release_gets_a_correct_reply() {
 /// Tests the reply for each combination of lock, record and token. Each release leaves a tombstone,
 /// because the fast path would release an existing lease with any token.
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g8_the_token_decides_the_reply_to_a_release() {
     let mut fixture = Fixture::new().await;
     let text = |token: u64, flag: &str, lost: u64| format!("{token:016} {flag} {lost:016}");
@@ -98,6 +101,7 @@ async fn g8_the_token_decides_the_reply_to_a_release() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g8_after_loss_of_the_data_an_old_token_is_unknown() {
     let mut fixture = Fixture::new().await;
     let (waiter, token) = fixture.hold(TTL).await;
@@ -110,6 +114,7 @@ async fn g8_after_loss_of_the_data_an_old_token_is_unknown() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g8_a_lease_that_ran_out_is_lost_also_after_the_next_grant() {
     let mut fixture = Fixture::new().await;
     let (waiter, token) = fixture.hold(ms(100)).await;
@@ -122,6 +127,7 @@ async fn g8_a_lease_that_ran_out_is_lost_also_after_the_next_grant() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g6_a_release_by_another_owner_changes_nothing() {
     let mut fixture = Fixture::new().await;
     let (holder, token) = fixture.hold(TTL).await;
@@ -137,6 +143,7 @@ async fn g6_a_release_by_another_owner_changes_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g7_a_withdrawal_removes_the_queue_entry() {
     let mut fixture = Fixture::new().await;
     fixture.hold(TTL).await;
@@ -152,6 +159,7 @@ async fn g7_a_withdrawal_removes_the_queue_entry() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g7_a_waiter_that_withdraws_after_a_grant_hands_the_lock_over() {
     let mut fixture = Fixture::new().await;
     let (holder, token) = fixture.hold(TTL).await;
@@ -170,6 +178,7 @@ async fn g7_a_waiter_that_withdraws_after_a_grant_hands_the_lock_over() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g7_a_withdrawal_without_a_record_writes_no_record() {
     let mut fixture = Fixture::new().await;
     let (waiter, token) = fixture.hold(TTL).await;
@@ -181,6 +190,7 @@ async fn g7_a_withdrawal_without_a_record_writes_no_record() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g4_a_withdrawal_hands_a_free_lock_over() {
     let mut fixture = Fixture::new().await;
     fixture.hold(TTL).await;
@@ -193,6 +203,7 @@ async fn g4_a_withdrawal_hands_a_free_lock_over() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g7_a_release_also_ends_a_lease_from_a_late_enqueue_of_its_owner() {
     let mut fixture = Fixture::new().await;
     let (waiter, token) = fixture.hold(TTL).await;
@@ -207,6 +218,7 @@ async fn g7_a_release_also_ends_a_lease_from_a_late_enqueue_of_its_owner() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g7_every_key_expires() {
     let mut fixture = Fixture::new().await;
     let (holder, token) = fixture.hold(TTL).await;
@@ -232,6 +244,7 @@ async fn g7_every_key_expires() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g7_a_tombstone_expires() {
     let mut fixture = Fixture::new().await;
     fixture.redis.release(&waiter("n", TTL), None, true).await.unwrap();

@@ -29,6 +29,7 @@ impl Fixture {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g6_a_renewal_sets_lease_and_record_to_their_full_time() {
     let mut fixture = Fixture::new().await;
     let (waiter, token) = fixture.hold(TTL).await;
@@ -44,6 +45,7 @@ async fn g6_a_renewal_sets_lease_and_record_to_their_full_time() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g6_a_renewal_never_creates_the_lock_again() {
     let mut fixture = Fixture::new().await;
     let (waiter, token) = fixture.hold(TTL).await;
@@ -59,6 +61,7 @@ async fn g6_a_renewal_never_creates_the_lock_again() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g6_a_renewal_does_not_touch_a_foreign_holder() {
     let mut fixture = Fixture::new().await;
     let (waiter, token) = fixture.hold(TTL).await;
@@ -68,6 +71,7 @@ async fn g6_a_renewal_does_not_touch_a_foreign_holder() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g3_a_renewal_restores_a_record_that_was_lost() {
     let mut fixture = Fixture::new().await;
     let (waiter, token) = fixture.hold(TTL).await;
@@ -78,6 +82,7 @@ async fn g3_a_renewal_restores_a_record_that_was_lost() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g6_each_lease_of_a_batch_has_its_own_result() {
     let mut fixture = Fixture::new().await;
     // This makes three pipelines, and the last one isn't full.
@@ -101,6 +106,7 @@ async fn g6_each_lease_of_a_batch_has_its_own_result() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g6_a_server_that_forgot_the_scripts_gets_them_again() {
     let mut fixture = Fixture::new().await;
     let leases = fixture.hold_many(700).await;
@@ -137,6 +143,7 @@ async fn g6_a_server_that_forgot_the_scripts_gets_them_again() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g6_a_batch_without_a_reply_fails_lease_by_lease() {
     let mut fixture = Fixture::new().await;
     let leases = fixture.hold_many(3).await;

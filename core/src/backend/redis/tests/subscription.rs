@@ -28,6 +28,7 @@ async fn next_notification(inbox: &Inbox) -> Notification {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g4_the_first_queued_reply_subscribes_and_then_all_waiters_poll() {
     let mut fixture = Fixture::new().await;
     let (holder, token) = fixture.hold(TTL).await;
@@ -50,6 +51,7 @@ async fn g4_the_first_queued_reply_subscribes_and_then_all_waiters_poll() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g4_a_broken_subscription_is_restored_and_then_all_waiters_poll() {
     let mut fixture = Fixture::new().await;
     fixture.hold(TTL).await;
@@ -66,6 +68,7 @@ async fn g4_a_broken_subscription_is_restored_and_then_all_waiters_poll() {
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-core"]
 async fn g4_the_first_lost_message_reveals_a_dead_subscription_slow() {
     let server = RedisServer::start();
     let proxy = Proxy::to(server.port());
@@ -86,6 +89,7 @@ async fn g4_the_first_lost_message_reveals_a_dead_subscription_slow() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g4_malformed_messages_are_ignored() {
     let mut fixture = Fixture::new().await;
     let (holder, token) = fixture.hold(TTL).await;
@@ -105,6 +109,7 @@ async fn g4_malformed_messages_are_ignored() {
 
 /// A reader pauses after 64 KiB, and no new bytes arrive that would wake it again.
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g4_long_replies_arrive_and_huge_ones_only_cost_the_connection() {
     let authority = fencelock_testkit::CertificateAuthority::new("trusted");
     let (cert, key) = authority.sign("server", "127.0.0.1", 2100);

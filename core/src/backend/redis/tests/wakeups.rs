@@ -48,6 +48,7 @@ impl Fixture {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g4_a_cooldown_wakes_each_waiter_that_becomes_the_first() {
     // The waiters are writers behind a writer or a reader, or they wait for a permit.
     for (held, wanted) in [(1, 1), (NO_LIMIT, 1), (2, 2)] {
@@ -78,6 +79,7 @@ async fn g4_a_cooldown_wakes_each_waiter_that_becomes_the_first() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g4_a_waiter_that_takes_a_permit_wakes_the_next_one_behind_a_cooldown() {
     let mut fixture = Fixture::new().await;
     let holders = [0; 2].map(|_| limited("n", ms(600_000), 2));
@@ -96,6 +98,7 @@ async fn g4_a_waiter_that_takes_a_permit_wakes_the_next_one_behind_a_cooldown() 
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g4_each_script_that_admits_a_hundred_readers_wakes_the_next_one() {
     for script in ["release", "force_release", "poll", "try"] {
         let mut fixture = Fixture::new().await;

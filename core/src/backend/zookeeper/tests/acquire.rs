@@ -6,6 +6,7 @@ use super::*;
 use crate::protocol::messages::ReleaseReply;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g5_the_list_request_follows_the_create_request() {
     let fixture = Fixture::new().await;
     let (first, _) = fixture.hold(TTL).await;
@@ -28,6 +29,7 @@ async fn g5_the_list_request_follows_the_create_request() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g3_the_token_is_the_transaction_that_created_the_node() {
     for layout in ["curator", "kazoo", "plain"] {
         let fixture = Fixture::with_layout(layout).await;
@@ -43,6 +45,7 @@ async fn g3_the_token_is_the_transaction_that_created_the_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g1_children_of_other_libraries_count_by_their_number() {
     let fixture = Fixture::new().await;
     for prefix in ["", "lock-", "x__lock__", "_c_0-lock-"] {
@@ -60,6 +63,7 @@ async fn g1_children_of_other_libraries_count_by_their_number() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g1_children_that_are_not_waiters_do_not_count() {
     let fixture = Fixture::new().await;
     let (first, _) = fixture.hold(TTL).await;
@@ -78,6 +82,7 @@ async fn g1_children_that_are_not_waiters_do_not_count() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g7_a_failed_try_leaves_no_node() {
     let fixture = Fixture::new().await;
     let (holder, _) = fixture.hold(TTL).await;
@@ -93,6 +98,7 @@ async fn g7_a_failed_try_leaves_no_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g7_twenty_creates_that_are_cancelled_in_flight_leave_no_node() {
     for layout in ["curator", "plain"] {
         let fixture = Fixture::with_layout(layout).await;
@@ -121,6 +127,7 @@ async fn g7_twenty_creates_that_are_cancelled_in_flight_leave_no_node() {
 
 /// Cancels 60 acquires, or as many as `FENCELOCK_TEST_CANCELS` says.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g7_acquires_cancelled_at_any_moment_leave_no_node_while_the_client_lives() {
     let count = std::env::var("FENCELOCK_TEST_CANCELS").map_or(60, |count| count.parse().unwrap());
     let fixture = Fixture::new().await;
@@ -154,6 +161,7 @@ async fn g7_acquires_cancelled_at_any_moment_leave_no_node_while_the_client_live
 /// The servers can remove an empty container at any moment, even between its creation and its first
 /// child.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g7_a_lock_directory_that_keeps_vanishing_is_created_again() {
     let fixture = Fixture::new().await;
     let mut vanished = 0;
@@ -188,6 +196,7 @@ async fn g7_a_lock_directory_that_keeps_vanishing_is_created_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g10_an_ephemeral_node_at_the_path_of_the_lock_is_a_conflict() {
     let fixture = Fixture::new().await;
     let acls = zk::Acls::anyone_all();

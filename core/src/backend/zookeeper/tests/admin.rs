@@ -6,6 +6,7 @@ use super::*;
 use crate::diagnostics::info::LockState;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g6_inspect_shows_foreign_holders_and_waiters() {
     let fixture = Fixture::new().await;
     let name = Name::new("n").unwrap();
@@ -22,6 +23,7 @@ async fn g6_inspect_shows_foreign_holders_and_waiters() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g6_list_skips_nodes_that_are_not_locks() {
     let fixture = Fixture::new().await;
     let (holder, _) = fixture.hold(TTL).await;
@@ -37,6 +39,7 @@ async fn g6_list_skips_nodes_that_are_not_locks() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g6_a_forced_release_also_ends_a_foreign_holder() {
     let fixture = Fixture::new().await;
     let name = Name::new("n").unwrap();
@@ -52,6 +55,7 @@ async fn g6_a_forced_release_also_ends_a_foreign_holder() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g7_closing_ends_the_sessions_and_their_nodes_at_once() {
     let fixture = Fixture::new().await;
     let closed = fixture.other_client().await;
@@ -64,6 +68,7 @@ async fn g7_closing_ends_the_sessions_and_their_nodes_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g7_a_client_that_is_dropped_ends_its_sessions() {
     let fixture = Fixture::new().await;
     let dropped = fixture.other_client().await;
@@ -75,6 +80,7 @@ async fn g7_a_client_that_is_dropped_ends_its_sessions() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: make test-core"]
 async fn g10_connecting_says_what_is_wrong_slow() {
     let started = Instant::now();
     for (url, code, says) in [
@@ -91,6 +97,7 @@ async fn g10_connecting_says_what_is_wrong_slow() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g4_a_client_with_long_timeouts_waits_for_a_stalled_server() {
     let proxy = start_proxy();
     proxy.once(Frame::Reply(Op::Connect), Action::Hold);

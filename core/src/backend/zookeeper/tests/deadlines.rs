@@ -21,6 +21,7 @@ async fn sleep_until(when: clock::Instant) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: make test-core"]
 async fn g1_reads_pings_and_sync_do_not_move_the_deadline_slow() {
     let fixture = Fixture::new().await;
     let (waiter, _) = fixture.hold(ms(2_000)).await;
@@ -43,6 +44,7 @@ async fn g1_reads_pings_and_sync_do_not_move_the_deadline_slow() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: make test-core"]
 async fn g2_an_idle_session_is_kept_alive_by_writes_slow() {
     let fixture = Fixture::new().await;
     // The heartbeats of the client's first session would pass through the proxy too.
@@ -66,6 +68,7 @@ async fn g2_an_idle_session_is_kept_alive_by_writes_slow() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: make test-core"]
 async fn g1_a_grant_after_the_deadline_waits_for_an_acknowledged_write_slow() {
     let fixture = Fixture::new().await;
     let theirs = fixture.create_foreign_node("lock-").await;
@@ -89,6 +92,7 @@ async fn g1_a_grant_after_the_deadline_waits_for_an_acknowledged_write_slow() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g2_a_renewal_is_one_write_and_reports_a_deleted_node() {
     let fixture = Fixture::new().await;
     let (kept, token) = fixture.hold(TTL).await;
@@ -106,6 +110,7 @@ async fn g2_a_renewal_is_one_write_and_reports_a_deleted_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: make test-core"]
 async fn g6_of_many_leases_only_the_one_whose_node_is_gone_is_lost_slow() {
     let fixture = Fixture::new().await;
     let waiters: Vec<_> = (0..450)
@@ -138,6 +143,7 @@ async fn g6_of_many_leases_only_the_one_whose_node_is_gone_is_lost_slow() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g2_locks_of_one_ttl_share_a_session_and_others_do_not() {
     let fixture = Fixture::new().await;
     let other_name = Arc::new(LockRequest {

@@ -22,6 +22,7 @@ impl Fixture {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g1_g5_readers_share_a_writer_excludes_them_and_a_later_reader_does_not_pass_it() {
     let fixture = Fixture::new().await;
     let [first, second] =
@@ -45,6 +46,7 @@ async fn g1_g5_readers_share_a_writer_excludes_them_and_a_later_reader_does_not_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g4_readers_behind_a_writer_that_withdraws_are_admitted() {
     let fixture = Fixture::new().await;
     fixture.hold_limited(NO_LIMIT).await;
@@ -57,6 +59,7 @@ async fn g4_readers_behind_a_writer_that_withdraws_are_admitted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g4_a_waiter_of_a_semaphore_is_admitted_when_any_holder_leaves() {
     for leaving in 0..3 {
         let fixture = Fixture::new().await;
@@ -75,6 +78,7 @@ async fn g4_a_waiter_of_a_semaphore_is_admitted_when_any_holder_leaves() {
 
 /// Nodes that are still blocking stay watched, so the client asks for each only once.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g4_a_semaphore_watches_each_node_once() {
     let fixture = Fixture::new().await;
     let other = fixture.other_client().await;
@@ -100,6 +104,7 @@ async fn g4_a_semaphore_watches_each_node_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g6_inspect_shows_all_holders_and_a_forced_release_ends_them() {
     let fixture = Fixture::new().await;
     let name = Name::new("n").unwrap();
@@ -127,6 +132,7 @@ async fn g6_inspect_shows_all_holders_and_a_forced_release_ends_them() {
 
 /// The node names are those of the read/write locks in Curator and kazoo.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g1_readers_of_other_libraries_share_and_their_writers_exclude() {
     for (layout, reader, writer) in [
         ("curator-rw", "_c_d7cf2f08-6b7e-4c35-8a0e-2a3f5b1d9c11-__READ__", "_c_x-__WRIT__"),

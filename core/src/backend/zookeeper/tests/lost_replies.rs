@@ -12,6 +12,7 @@ use crate::protocol::waiter::Grant;
 use crate::runtime::clock;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g7_a_node_whose_create_got_no_reply_is_found_again() {
     for layout in ["curator", "kazoo", "plain"] {
         let fixture = Fixture::with_layout(layout).await;
@@ -31,6 +32,7 @@ async fn g7_a_node_whose_create_got_no_reply_is_found_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g7_a_create_that_never_arrived_is_sent_again() {
     let fixture = Fixture::new().await;
     let (first, _) = fixture.hold(TTL).await;
@@ -41,6 +43,7 @@ async fn g7_a_create_that_never_arrived_is_sent_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g7_a_cancelled_create_whose_reply_is_lost_leaves_no_node() {
     for layout in ["curator", "plain"] {
         let fixture = Fixture::with_layout(layout).await;
@@ -59,6 +62,7 @@ async fn g7_a_cancelled_create_whose_reply_is_lost_leaves_no_node() {
 
 /// The server of the new connection may lag behind the one that created the node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g7_a_lost_create_is_searched_for_after_the_server_has_caught_up() {
     let fixture = Fixture::new().await;
     let (first, _) = fixture.hold(TTL).await;
@@ -76,6 +80,7 @@ async fn g7_a_lost_create_is_searched_for_after_the_server_has_caught_up() {
 
 /// A node with this owner id in another session would disappear with that session.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g1_a_node_of_another_session_is_never_used() {
     let fixture = Fixture::new().await;
     let (first, _) = fixture.hold(TTL).await;
@@ -88,6 +93,7 @@ async fn g1_a_node_of_another_session_is_never_used() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g1_an_owner_id_is_not_carried_over_to_another_session() {
     let fixture = Fixture::new().await;
     let (holder, _) = fixture.hold(TTL).await;
@@ -109,6 +115,7 @@ async fn g1_an_owner_id_is_not_carried_over_to_another_session() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g2_a_session_that_was_ended_from_outside_loses_its_leases() {
     let fixture = Fixture::new().await;
     let (holder, _) = fixture.hold(TTL).await;
@@ -124,6 +131,7 @@ async fn g2_a_session_that_was_ended_from_outside_loses_its_leases() {
 /// The deadline and the next renewal are far away, so only the end of the session can end the
 /// lease.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g2_the_end_of_a_session_is_reported_to_its_holders_at_once() {
     let fixture = Fixture::new().await;
     let (waiter, token) = fixture.hold(TTL).await;
@@ -168,6 +176,7 @@ async fn end_session(fixture: &Fixture, waiter: &LockRequest) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn an_inspection_whose_reply_is_lost_is_repeated() {
     let fixture = Fixture::new().await;
     let (holder, _) = fixture.hold(TTL).await;

@@ -6,6 +6,7 @@ use super::*;
 use crate::protocol::messages::ReleaseReply;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g7_a_release_that_did_not_arrive_is_sent_again() {
     let fixture = Fixture::new().await;
     let (waiter, _) = fixture.hold(TTL).await;
@@ -15,6 +16,7 @@ async fn g7_a_release_that_did_not_arrive_is_sent_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g8_a_release_whose_reply_was_lost_replies_released() {
     let fixture = Fixture::new().await;
     let (waiter, _) = fixture.hold(TTL).await;
@@ -24,6 +26,7 @@ async fn g8_a_release_whose_reply_was_lost_replies_released() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g8_a_release_of_a_deleted_node_replies_lost() {
     let fixture = Fixture::new().await;
     let (waiter, _) = fixture.hold(TTL).await;
@@ -32,6 +35,7 @@ async fn g8_a_release_of_a_deleted_node_replies_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g7_a_release_completes_even_if_its_future_is_dropped() {
     let fixture = Fixture::new().await;
     let (waiter, _) = fixture.hold(TTL).await;

@@ -6,6 +6,7 @@ use super::*;
 const DELAY: Duration = ms(100);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: make test-core"]
 async fn g4_a_free_lock_costs_two_round_trips_at_most_and_its_release_one_slow() {
     let fixture = Fixture::new().await;
     // From now on, the session, the parent nodes and the permission to delete are known.

@@ -8,6 +8,7 @@ use crate::protocol::timing;
 use crate::runtime::clock;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g2_a_session_counts_from_when_it_was_requested() {
     let proxy = start_proxy();
     proxy.once(Frame::Reply(Op::Connect), Action::Hold);
@@ -24,6 +25,7 @@ async fn g2_a_session_counts_from_when_it_was_requested() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g2_an_acknowledged_write_counts_from_when_it_was_sent() {
     let fixture = Fixture::new().await;
     let (waiter, _) = fixture.hold(TTL).await;
@@ -36,6 +38,7 @@ async fn g2_an_acknowledged_write_counts_from_when_it_was_sent() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g1_a_node_that_was_deleted_during_an_outage_is_gone_after_the_reconnect() {
     let fixture = Fixture::new().await;
     let (waiter, _) = fixture.hold(TTL).await;
@@ -57,6 +60,7 @@ async fn g1_a_node_that_was_deleted_during_an_outage_is_gone_after_the_reconnect
 
 /// A node that belongs to another session would disappear with that session.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g1_a_created_node_of_another_session_is_no_grant() {
     let fixture = Fixture::new().await;
     let (first, _) = fixture.hold(TTL).await;

@@ -56,6 +56,7 @@ fn grant_timeout(fixture: &Fixture, millis: i32) {
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-core"]
 async fn g2_another_session_timeout_logs_a_warning_and_the_shorter_time_counts_slow() {
     let warnings = Warnings::default();
     let _guard = tracing::subscriber::set_default(warnings.clone());
@@ -78,6 +79,7 @@ async fn g2_another_session_timeout_logs_a_warning_and_the_shorter_time_counts_s
 /// Some ZooKeeper-compatible servers reply to a reconnect with another session, and the client
 /// crate accepts it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g1_another_session_after_a_reconnect_is_abandoned() {
     let fixture = Fixture::new().await;
     let (holder, token) = fixture.hold(TTL).await;
@@ -107,6 +109,7 @@ async fn g1_another_session_after_a_reconnect_is_abandoned() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g7_a_session_that_is_closed_during_an_outage_ends_after_the_reconnect() {
     let fixture = Fixture::new().await;
     fixture.hold(TTL).await;
@@ -120,6 +123,7 @@ async fn g7_a_session_that_is_closed_during_an_outage_ends_after_the_reconnect()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g8_a_try_that_is_repeated_after_a_broken_connection_gets_its_own_node() {
     let fixture = Fixture::new().await;
     let (first, _) = fixture.hold(TTL).await;
@@ -135,6 +139,7 @@ async fn g8_a_try_that_is_repeated_after_a_broken_connection_gets_its_own_node()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g8_a_try_whose_session_did_not_open_can_be_repeated() {
     let fixture = Fixture::new().await;
     fixture.proxy.once(Frame::Request(Op::Connect), Action::Close);
@@ -145,6 +150,7 @@ async fn g8_a_try_whose_session_did_not_open_can_be_repeated() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: make test-core"]
 async fn g7_an_idle_session_is_closed_and_one_in_use_is_not_slow() {
     let fixture = Fixture::new().await;
     let (used, _) = fixture.hold(ms(6_000)).await;
@@ -172,6 +178,7 @@ async fn g7_an_idle_session_is_closed_and_one_in_use_is_not_slow() {
 
 /// A hung server costs a connection timeout to detect. A lease can't afford a second one.
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g2_a_reconnect_tries_the_failed_server_last() {
     let proxies = [start_proxy(), start_proxy(), start_proxy()];
     let [first, second, dead] = &proxies;

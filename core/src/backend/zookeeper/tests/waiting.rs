@@ -5,6 +5,7 @@ use fencelock_testkit::zookeeper::{Action, Frame, Op};
 use super::*;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g4_a_waiter_whose_predecessor_is_gone_sends_one_request() {
     let fixture = Fixture::new().await;
     let other = fixture.other_client().await;
@@ -22,6 +23,7 @@ async fn g4_a_waiter_whose_predecessor_is_gone_sends_one_request() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g1_a_waiter_whose_node_was_deleted_with_its_predecessor_holds_nothing() {
     let fixture = Fixture::new().await;
     fixture.hold(TTL).await;
@@ -47,6 +49,7 @@ async fn g1_a_waiter_whose_node_was_deleted_with_its_predecessor_holds_nothing()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g1_a_waiter_whose_predecessor_withdraws_waits_for_the_holder() {
     let fixture = Fixture::new().await;
     let (holder, _) = fixture.hold(TTL).await;
@@ -71,6 +74,7 @@ async fn g1_a_waiter_whose_predecessor_withdraws_waits_for_the_holder() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g4_a_predecessor_that_vanishes_between_list_and_watch_is_not_waited_for() {
     let fixture = Fixture::new().await;
     let theirs = fixture.create_foreign_node("lock-").await;
@@ -85,6 +89,7 @@ async fn g4_a_predecessor_that_vanishes_between_list_and_watch_is_not_waited_for
 /// The client crate restores its watches by itself. Here, the event from the restored watch is lost
 /// too.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g4_after_a_reconnect_the_predecessor_is_watched_again() {
     let fixture = Fixture::new().await;
     let theirs = fixture.create_foreign_node("lock-").await;
@@ -108,6 +113,7 @@ async fn g4_after_a_reconnect_the_predecessor_is_watched_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g4_a_waiter_keeps_waiting_for_the_holder_after_a_reconnect() {
     let fixture = Fixture::new().await;
     let theirs = fixture.create_foreign_node("lock-").await;
@@ -126,6 +132,7 @@ async fn g4_a_waiter_keeps_waiting_for_the_holder_after_a_reconnect() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
 async fn g5_a_waiter_whose_node_was_deleted_starts_again() {
     let fixture = Fixture::new().await;
     let (holder, _) = fixture.hold(TTL).await;

@@ -29,21 +29,25 @@ const SCENARIOS: [(&str, Scenario); 7] = [
 ];
 
 #[test]
+#[ignore = "slow: make test-core"]
 fn g11_rusqlite_sells_once_or_fails_slow() {
     check_scenarios("SQLite");
 }
 
 #[test]
+#[ignore = "slow: make test-core"]
 fn g11_tokio_postgres_sells_once_or_fails_slow() {
     check_scenarios("PostgreSQL");
 }
 
 #[test]
+#[ignore = "slow: make test-core"]
 fn g11_tokio_postgres_sells_once_or_fails_behind_pgbouncer_slow() {
     check_scenarios("PgBouncer");
 }
 
 #[test]
+#[ignore = "slow: make test-core"]
 fn g11_evict_stale_ends_the_transaction_of_a_frozen_holder_slow() {
     for database in ["PostgreSQL", "PgBouncer"] {
         let shop = Shop::open(database);
@@ -59,6 +63,7 @@ fn g11_evict_stale_ends_the_transaction_of_a_frozen_holder_slow() {
 }
 
 #[test]
+#[ignore = "slow: make test-core"]
 fn g11_a_cancelled_transaction_rolls_back_and_frees_its_connection_slow() {
     let shop = Shop::open("PostgreSQL");
     let buyer = shop.buyer();
