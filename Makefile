@@ -47,10 +47,10 @@ tools-%:
 # Installs a tool from its crate, unless it is on PATH: $(call cargo-tool,NAME,VERSION,FLAGS)
 cargo-tool = command -v $(1) >/dev/null || cargo install --quiet --locked --root target/tools $(1)@$(2) $(3)
 
-.venv/.ready: tests/requirements.txt | tools-python
+.venv/.ready: tests/requirements.txt bindings/python/pyproject.toml | tools-python
 	python3 -m venv .venv
 	$(VENV)/pip install --quiet --disable-pip-version-check $$(grep ^uv== $<)
-	$(PIP) -r $<
+	$(PIP) -r $< -r bindings/python/pyproject.toml --extra test
 	@touch $@
 
 # mysqlclient has no wheel for Linux or macOS. A cached build could link with the library of another clone.
@@ -73,14 +73,10 @@ python: tools-rust .venv/.ready ## build the Python wheel below target/wheels, a
 	$(PIP) --no-index --no-deps --reinstall target/wheels/$(PROFILE)/fencelock-*.whl
 
 node: tools-rust $(NODE_MODULES) ## build the Node binding: bindings/node is ready to require
-	$(BUILD) -p fencelock-node
-	node bindings/node/packages.mjs copy $(BUILD_OUT)
+	cd bindings/node && npm run build $(if $(LOCKED),-- -- $(LOCKED))
 
 java: tools-rust tools-java ## build the jars, native library included, and install them in your local Maven repository
-	$(BUILD) -p fencelock-java
-	source bindings/platform.sh $(BUILD_OUT) && folder=bindings/java/fencelock/target/native/dev/fencelock/native/$$platform && \
-		mkdir -p $$folder && cp $(BUILD_OUT)/$$(library java) $$folder/
-	$(MVN) $(MVN_GOAL) -DskipTests
+	$(MVN) $(MVN_GOAL) -DskipTests -Dcargo.profile=$(PROFILE) $(LOCKED:%=-Dcargo.flags=%)
 
 # The generator reads the library's symbols, so the library is only stripped afterwards.
 uniffi: tools-java uniffi-generator ## build the Kotlin jar and install it in your local Maven repository
@@ -98,7 +94,7 @@ c: tools-rust ## build the C library and install it in PREFIX, which is target/i
 
 wasm: tools-rust tools-node ## build the WebAssembly package below target/wasm; needs rustup
 	bindings/build.sh wasm32-wasip2 release
-	node bindings/node/packages.mjs pack-wasm target/wasm32-wasip2/release/fencelock_wasm.wasm target/wasm
+	bindings/wasm/pack.sh target/wasm32-wasip2/release/fencelock_wasm.wasm target/wasm
 
 c-header: tools-rust ## regenerate include/fencelock.h from bindings/c/src
 	cargo run $(LOCKED) -p fencelock-c-header
@@ -122,7 +118,7 @@ dist: tools-node .venv/.zig dev-uniffi ## the packages to publish, with checksum
 
 # ---- Lint and documentation
 
-lint: lint-rust lint-targets lint-python lint-node docs ## style, types, licences, the C header, the targets macOS and Windows and the references
+lint: lint-rust lint-targets lint-python lint-node lint-java docs ## style, types, licences, the C header, the targets macOS and Windows and the references
 
 # Clippy skips uniffi's generator, which is three lines of code on top of more than fifty crates.
 lint-rust: tools-rust tools-lint .venv/.ready
@@ -133,7 +129,7 @@ lint-rust: tools-rust tools-lint .venv/.ready
 		cargo clippy $(LOCKED) -p fencelock --no-default-features --features $$backend $$targets -- -D warnings; done; done
 	$(VENV)/cargo-deny check bans licenses sources
 	cargo test --quiet $(LOCKED) -p fencelock-c-header
-	tests/chaos/mutate.py --check applies
+	tests/chaos/mutate.py --check
 
 lint-targets: tools-rust tools-lint
 	tests/scripts/check-targets.sh $(LOCKED)
@@ -151,6 +147,9 @@ lint-python: .venv/.ready
 lint-node: $(NODE_MODULES)
 	bindings/node/node_modules/.bin/biome check --error-on-warnings --config-path=bindings/node
 
+lint-java: tools-java
+	$(MVN) --non-recursive spotless:check
+
 # Warnings are errors here. `--examples` selects nothing, but makes cargo reuse the libraries of the tests.
 docs: tools-java dev-python $(NODE_MODULES) ## the reference of each language, below target/docs
 	RUSTDOCFLAGS='-D warnings' cargo doc $(LOCKED) --no-deps -p fencelock --all-features --lib --examples
@@ -160,7 +159,7 @@ docs: tools-java dev-python $(NODE_MODULES) ## the reference of each language, b
 	$(VENV)/python -W error -c 'from fencelock import *; from pdoc.__main__ import cli; cli()' \
 		--docformat google fencelock -o target/docs/python
 	cd bindings/node && node_modules/.bin/typedoc
-	$(MVN) compile javadoc:javadoc -DskipTests
+	$(MVN) compile javadoc:javadoc -DskipTests -Dcargo.skip
 	cp -r bindings/java/fencelock/target/reports/apidocs target/docs/java
 	cp -r bindings/java/spring-boot-starter/target/reports/apidocs target/docs/spring
 

@@ -24,7 +24,6 @@ WITH_SERVERS := $(SERVERS) $(call tier,redis$(comma)postgresql,all)
 WITHOUT :=
 NO_JAVA := $(filter java,$(WITHOUT))
 CORE_SERVERS := $(SERVERS) redis,mongodb$(if $(NO_JAVA),,$(comma)zookeeper)
-AVAILABLE := $(foreach language,$(filter node java,$(WITHOUT)),and not $(language))
 
 # ---- The two tiers
 
@@ -69,6 +68,12 @@ dev-% test-% chaos chaos-sales soak: export FENCELOCK_NODE_MODULE := test.node
 dev-%:
 	@$(MAKE) $* PROFILE=dev PREFIX=$(DEV_PREFIX) MVN_GOAL=package
 
+# `npm run build` would compile all dependencies again, because the napi CLI always passes `--target`.
+# `install` creates a new file, so running processes keep the old module.
+dev-node: tools-rust $(NODE_MODULES)
+	cargo build $(LOCKED) -p fencelock-node
+	source bindings/platform.sh $(DEV_OUT) && install $(DEV_OUT)/$$(library node) bindings/node/$(FENCELOCK_NODE_MODULE)
+
 # With fencelock-shared selected, the drivers get the same features as in all other builds.
 testkit: tools-rust ## build target/debug/testkit, which runs a command with its own servers
 	cargo build $(LOCKED) -p fencelock-shared -p fencelock-testkit --bin testkit
@@ -104,26 +109,31 @@ target/tools/bin/bun: | tools-node
 # ---- Steps. Tests mostly wait, so more of them run at once than there are cores.
 
 export RUST_TEST_THREADS := 3
-RUST_FILTER := -- $(K) $(if $(NO_JAVA),--skip zookeeper) $(call tier,$(addprefix --skip ,_slow g9_ signals:: terminal::))
-PYTEST = $(VENV)/python -m pytest $(if $(K),-k '$(K)') --junitxml=$(REPORTS)/pytest.xml
+# A plain `cargo test` ignores the tests that need a server or are slow.
+RUST_FILTER := -- --include-ignored $(K) $(if $(NO_JAVA),--skip zookeeper) $(call tier,--skip _slow)
+PYTEST = $(VENV)/python -m pytest $(call tier,-m 'not slow') $(if $(K),-k '$(K)') --junitxml=$(REPORTS)/pytest.xml
+# $(call without,WORDS) makes pytest leave out the tests whose names have one of the words.
+without = $(if $(1),-k 'test $(foreach word,$(1),and not $(word))')
+# The tests use the native library of `dev-java`, so they don't wait for the cargo of another step.
+MVN_TEST = $(MVN) -Dcargo.skip -Dtest.reports=$(REPORTS) $(if $(K),$(MVN_FILTER))
 # Maven selects classes and methods. The conformance cases are neither, so they read a property.
-MVN_TEST = $(MVN) -Dtest.reports=$(REPORTS) $(if $(K),$(MVN_FILTER))
 MVN_FILTER := -Dtest="*$(K)*,\#*$(K)*,ConformanceTest\#cases" -Dcases="$(K)" -Dsurefire.failIfNoSpecifiedTests=false
 # $(call on-jdk,VERSION) makes Maven run the tests on that JDK.
 on-jdk = -Djvm="$$(tests/scripts/tools.sh jdk $(1) || echo missing)" -Dexpected.java=$(1)
-# This leaves out what takes long and doesn't depend on the JVM: the conformance cases, and the stress
-# tests except those of interrupts and virtual threads.
-ON_JDK_25 := $(call on-jdk,25) -Dsurefire.reportNameSuffix=jdk25 \
-	-Dtest='!ConformanceTest,!StressTest\#g1*,!StressTest\#g7Random*,!StressTest\#memory*'
-# The C tests need a library with test hooks, which users don't get.
-C_LIBRARY := cargo rustc $(LOCKED) -p fencelock-c --features test-hooks --crate-type cdylib
+# The pattern adds JarTest. The tag marks long tests that don't depend on the version of Java.
+ON_JDK_25 := $(call on-jdk,25) -Dsurefire.reportNameSuffix=jdk25 -Dtest='*Test' -DexcludedGroups=one-jdk
 CTEST := bindings/c/tests/run.sh $(DEV_OUT) $(DEV_PREFIX)
+
+# Fails if a test lacks `#[ignore]`, although it needs a server or is slow. `::` leaves out the simulator.
+CHECK_IGNORED := FENCELOCK_TEST_REDIS_SERVER=none cargo test $(CRATES) --tests -- :: | \
+	{ ! grep -E 'FAILED|_slow.* ok$$'; }
 
 test-core: export RUST_TEST_THREADS := 6
 test-core: $(call needs,rust-tests) ## the Rust tests and doc tests
 	$(CORE_SERVERS) cargo test $(CRATES) --no-fail-fast $(RUST_FILTER)
+	$(if $(K)$(call tier,quick),,$(CHECK_IGNORED))
 	$(call tier,,cargo test $(LOCKED) -p fencelock --no-default-features --features memory$(comma)file --test conformance -- $(K))
-	$(call tier,,$(SERVERS) postgresql$(comma)pgbouncer cargo test $(LOCKED) -p fencelock-adapters --all-features -- $(K))
+	$(call tier,,$(SERVERS) postgresql$(comma)pgbouncer cargo test $(LOCKED) -p fencelock-adapters --all-features $(RUST_FILTER))
 
 test-deployments: $(call needs,rust-tests) ## core's tests of failovers and clusters, which start their own servers
 	$(CORE_SERVERS) cargo test $(CRATES) --test deployments --no-fail-fast -- $(K)
@@ -133,7 +143,7 @@ test-python: $(call needs,dev-python $(call tier,,interop .venv/.mysqlclient)) #
 
 test-node: $(call needs,dev-node) $(call tier,,target/tools/bin/bun $(NODE_ORMS)) ## the Node tests
 	@mkdir -p $(REPORTS)
-	$(WITH_SERVERS) bindings/node/tests/run.sh --test-concurrency=3 $(if $(K),--test-name-pattern='$(K)') \
+	cd bindings/node && $(WITH_SERVERS) npm test -- --test-concurrency=3 $(if $(K),--test-name-pattern='$(K)') \
 		--test-reporter=spec --test-reporter-destination=stdout \
 		--test-reporter=junit --test-reporter-destination=$(REPORTS)/node.xml
 
@@ -156,12 +166,11 @@ spring-boot%:
 test-uniffi: $(call needs,dev-uniffi) ## the Kotlin tests
 	$(SERVERS) redis $(MVN_TEST) -Pkotlin -pl kotlin resources:testResources kotlin:test-compile@test-compile surefire:test
 
-test-c: tools-c $(call tier,,tools-packages) $(call needs,$(call tier,,dev-c)) ## the C tests; again with AddressSanitizer
+test-c: tools-c $(call tier,,tools-packages) $(call needs,dev-c) ## the C tests; again with AddressSanitizer
 	@mkdir -p $(REPORTS)
-	$(C_LIBRARY)
 	$(WITH_BACKENDS) $(CTEST) plain -j 6 --output-junit $(REPORTS)/plain.xml $(if $(K),-R '$(K)')
 ifeq ($(K)$(TIER),all)
-	RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/bindings/c/tests/rustc-asan.sh $(C_LIBRARY)
+	RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/bindings/c/tests/rustc-asan.sh cargo rustc $(LOCKED) -p fencelock-c --crate-type cdylib
 	$(SERVERS) redis $(CTEST) asan -j 4 --output-junit $(REPORTS)/asan.xml
 endif
 
@@ -169,13 +178,11 @@ test-cli: $(call needs) ## the tests of the command
 	$(WITH_BACKENDS) cargo test $(LOCKED) -p fencelock-cli --no-fail-fast $(RUST_FILTER)
 
 test-sales: $(call needs,dev-python dev-node dev-java interop) ## buyers of each language sell under the fence
-	$(WITH_SERVERS) $(PYTEST) tests/e2e/transactions \
-		$(call tier,-k '(fenced_sale or is_lost_oversells) and postgresql $(AVAILABLE)')
+	$(WITH_SERVERS) $(PYTEST) tests/e2e/transactions $(call without,$(filter node java,$(WITHOUT)))
 
 test-docs: $(call tier,,tools-docs) $(call needs,dev-python dev-java dev-node dev-c $(call tier,,dev-cli interop)) ## the code blocks and links of the pages
 	$(WITH_POSTGRESQL)$(call tier,,$(comma)mariadb$(comma)mysql) $(PYTEST) tests/e2e/docs \
-		$(call tier,-k 'not (test_runs or test_fencing or test_operating or test_pruning or test_recipes) \
-			or test_runs[README.md $(foreach language,$(WITHOUT:node=js),and not md-$(language)])')
+		$(call without,$(patsubst %,md-%],$(WITHOUT:node=js)))
 
 test-languages: $(call needs,dev-python dev-node dev-java dev-c dev-cli interop) ## all languages, and other libraries, contend for one lock
 	cargo build $(CRATES) --bin peer
@@ -185,7 +192,7 @@ test-examples: tools-c tools-packages $(call needs,dev-python dev-node dev-java 
 	cargo build $(CRATES) --bin flash_sale --bin order_code
 	$(WITH_POSTGRESQL) $(PYTEST) tests/e2e/examples
 
-# `test-c` leaves its own library in the target folder, so this step builds the C library again.
+# `test-c` leaves a sanitized library in the target folder, so this step builds the C library again.
 test-packages: tools-c tools-packages $(call needs,$(BUILDS)) ## each package is installed in an empty folder and used
 	PATH="$(VENV):$$PATH" bindings/build.sh host dev c python
 	bindings/dist.sh target/packages-debug $(DEV_OUT)
@@ -206,12 +213,11 @@ simulate: tools-rust ## new seeds of the simulator for MINUTES=1; SEED=n prints 
 
 chaos: tools-chaos tools-c $(call needs,dev-c dev-python dev-node dev-java interop) ## faults at random moments; the C tests under valgrind
 	$(MAKE) simulate MINUTES=5
-	SEEDS=$(or $(SEEDS),300) $(CORE_SERVERS) cargo test $(CRATES) --lib -- --nocapture backend::tests
+	SEEDS=$(or $(SEEDS),300) $(CORE_SERVERS) cargo test $(CRATES) --lib -- --include-ignored --nocapture backend::tests
 	tests/chaos/run.sh
 	$(MAKE) outages BUILT=yes
-	FUZZ_SECONDS=20 $(CORE_SERVERS) cargo test $(CRATES) --test fuzz -- --nocapture --test-threads 1 $(if $(NO_JAVA),--skip zookeeper)
+	FUZZ_SECONDS=20 $(CORE_SERVERS) cargo test $(CRATES) --test fuzz -- --include-ignored --nocapture --test-threads 1 $(if $(NO_JAVA),--skip zookeeper)
 	$(MAKE) chaos-sales BUILT=yes
-	$(C_LIBRARY)
 	$(SERVERS) redis $(CTEST) valgrind -j 2
 
 chaos-sales: $(call needs,dev-python dev-java interop $(if $(filter hot-sales,$(K)),,dev-node)) ## the sale under faults; K=sales or K=hot-sales selects a table
@@ -223,8 +229,30 @@ outages: tools-redis tools-mongodb tools-zookeeper $(call needs,dev-python inter
 soak: $(call needs,dev-python dev-node dev-java interop) ## three languages sell together under faults for MINUTES=30
 	$(SERVERS) redis,postgresql $(VENV)/python tests/e2e/transactions/soak.py $(MINUTES)
 
-mutants: testkit ## break one rule of core at a time; a test must catch each. K selects by name
-	$(CORE_SERVERS) tests/chaos/mutate.py $(if $(K),'$(K)')
+# cargo-mutants builds in a copy of the work tree. In a shared target folder, a mutant would replace the real build.
+MUTANTS := env -u CARGO_TARGET_DIR CARGO_INCREMENTAL=1 cargo mutants -p fencelock $(if $(K),--re '$(K)')
+mutants: tools-rust $(if $(FILES),testkit) ## cargo-mutants on core/src/protocol, or with servers on other FILES of core; K selects by name
+	$(call cargo-tool,cargo-mutants,27.1.0,--debug)
+ifdef FILES
+	$(CORE_SERVERS) $(MUTANTS) --no-config --gitignore true --output target --file '$(FILES)' \
+		--features mongodb,zookeeper -- -- --include-ignored
+else
+	$(MUTANTS)
+endif
+
+planted-bugs: testkit ## bugs in the Lua scripts, and bugs for the simulator; a test must catch each. K selects by name
+	$(SERVERS) redis tests/chaos/mutate.py $(if $(K),'$(K)')
+
+# The format of the counts depends on the compiler's version of LLVM.
+LLVM = $(shell rustc -vV | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')
+LLVM_TOOLS = $(CURDIR)/target/tools/llvm$(LLVM)
+COVERAGE = LLVM_COV=$(LLVM_TOOLS)/bin/llvm-cov LLVM_PROFDATA=$(LLVM_TOOLS)/bin/llvm-profdata \
+	$(LLVM_TOOLS)/bin/cargo-llvm-cov llvm-cov
+coverage: testkit ## the lines of core that its own tests run, below target/llvm-cov/html
+	tests/scripts/tools.sh conda $(LLVM_TOOLS) cargo-llvm-cov=0.8.5 llvm-tools=$(LLVM)
+	$(CORE_SERVERS) env $(COVERAGE) $(LOCKED) -p fencelock --features mongodb,zookeeper --html --no-fail-fast \
+		$(call tier,,--lib --test '*') $(RUST_FILTER)
+	$(COVERAGE) report -p fencelock
 
 bench: ## measure the speeds that the pages publish, as ratios in one run; K selects tables
 	tests/bench/run.sh $(K)

@@ -1,9 +1,8 @@
 #!/usr/bin/env python3
-"""Breaks one rule of a protocol at a time, and shows which test fails.
+"""Plants one bug at a time in a copy of the work tree, and fails if no test catches a bug.
 
-Each mutant in `mutants/` replaces text in core, in a copy of the work tree. The script tests that
-copy, and fails if no test catches a mutant. `make mutants` runs it with the servers that the tests
-need. A full run takes about an hour.
+`mutants/` has the bugs that cargo-mutants can't make: those in Lua, and those for the simulator.
+`make planted-bugs` runs this script with the server that the tests need.
 """
 
 import argparse
@@ -15,13 +14,13 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
 
-from mutants import client, mongodb, quorum, redis, simulated, transaction, zookeeper
+from mutants import quorum, redis, simulated
 
 ROOT = Path(__file__).resolve().parents[2]
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
@@ -37,48 +36,24 @@ ENVIRONMENT = os.environ | {
     # Tests mostly wait, so several can run at once.
     "RUST_TEST_THREADS": "4",
 }
-PACKAGE = ["-p", "fencelock", "--all-features"]
+CARGO_TEST = ["cargo", "test", "-p", "fencelock"]
 # A mutant may make a test hang, which counts as a failure after this many seconds or more.
 MIN_TIMEOUT = 120
 BASELINE_TIMEOUT = 1800
-# The first word of a mutant's name is its backend, which selects the tests. The selections run in
-# this order until one fails, so the quick tests of the protocol come first.
-SELECTIONS = {
-    "mongodb": [
-        ["--lib", "mongodb::"],
-        ["--test", "contract", "::mongodb::"],
-        # These tests start their own servers, because they stop members and change replies.
-        ["--test", "deployments", "g1_a_write_without_a_majority_is_not_a_grant"],
-        ["--test", "deployments", "g8_a_first_write_is_retried_after_a_duplicate_key_error"],
-    ],
-    "zookeeper": [
-        ["--lib", "zookeeper::"],
-        ["--test", "contract", "::zookeeper::"],
-        ["--test", "deployments", "permissions::missing_permissions"],
-    ],
-    "quorum": [
-        ["--lib", "quorum::"],
-        ["--test", "deployments", "quorum::"],
-        ["--test", "contract", "::quorum_slow::"],
-    ],
-    "sentinel": [["--test", "deployments", "sentinel::"]],
-    "client": [["--lib", "--", "waiter::", "leases::"], ["--lib"], ["--test", "contract"]],
-    "transaction": [["--lib", "transaction::"]],
-}
-# Tests for mutants without a backend in their name. They change Redis scripts and connections.
-REDIS_SELECTIONS = [
-    ["--lib", "redis::"],
-    ["--test", "contract", "redis"],
-    ["--test", "deployments", "g4_a_client_leaves_a_primary_that_became_a_replica"],
+# The selections run in this order until one fails, so the quick tests of the scripts come first.
+REDIS_SELECTIONS = ["--lib redis::", "--test contract redis"]
+QUORUM_SELECTIONS = [
+    "--lib quorum::",
+    "--test deployments quorum::",
+    "--test contract ::quorum_slow::",
 ]
 # The simulator must catch the mutants with this prefix, within this many seeds.
 SIMULATED = "simulated: "
 MAX_SEEDS = 20_000
 # The central ones must fail within the seeds of `make test`; see tests/sim/tests/seeds.rs.
 FIXED_SEEDS = 92
-# Other mutants get this many seeds if no test catches them, unless they have one of these prefixes.
+# Other mutants get this many seeds if no test catches them.
 LAST_RESORT_SEEDS = 2_000
-UNSIMULATED = ("mongodb:", "zookeeper:", "transaction:")
 
 
 class SeedFailure(NamedTuple):
@@ -92,17 +67,17 @@ class Mutant:
     # Each edit is a file, its old text and its new text.
     edits: list[tuple[str, str, str]]
 
-    def selections(self) -> list[list[str]]:
+    def selections(self) -> list[str]:
         if self.name.startswith(SIMULATED):
             return []
-        return SELECTIONS.get(self.name.split(":")[0], REDIS_SELECTIONS)
+        return QUORUM_SELECTIONS if self.name.startswith("quorum:") else REDIS_SELECTIONS
 
     def seeds(self) -> int:
         """Returns the number of seeds to simulate after the selections have passed."""
         if self.name.startswith(SIMULATED):
             is_central = any(self.name == name for name, *_ in simulated.CENTRAL)
             return FIXED_SEEDS if is_central else MAX_SEEDS
-        return 0 if self.name.startswith(UNSIMULATED) else LAST_RESORT_SEEDS
+        return LAST_RESORT_SEEDS
 
     def mutated_files(self, root: Path) -> dict[Path, str]:
         """Returns the new text of each file. Raises LookupError if an edit doesn't apply."""
@@ -118,7 +93,7 @@ class Mutant:
 
 MUTANTS = [
     Mutant(name, list(zip(edits[0::3], edits[1::3], edits[2::3], strict=True)))
-    for module in (redis, quorum, mongodb, zookeeper, client, transaction, simulated)
+    for module in (redis, quorum, simulated)
     for name, *edits in module.MUTANTS
 ]
 
@@ -133,15 +108,9 @@ def copy_work_tree() -> None:
         if not copy.exists() or copy.read_bytes() != source.read_bytes():
             copy.parent.mkdir(parents=True, exist_ok=True)
             shutil.copy(source, copy)
-    # Unlike a recursive glob, this walk never follows the link below.
     for path in [Path(folder, name) for folder, _, files in os.walk(COPY) for name in files]:
         if str(path.relative_to(COPY)) not in names:
             path.unlink()
-    # Tests that start their own servers find the programs there.
-    tools = COPY / "target" / "tools"
-    if not tools.is_symlink():
-        tools.parent.mkdir(exist_ok=True)
-        tools.symlink_to(ROOT / "target" / "tools")
 
 
 @contextmanager
@@ -157,19 +126,12 @@ def applied(mutant: Mutant) -> Iterator[None]:
             path.write_text(text)
 
 
-def cargo(command: str, *arguments: str) -> str:
-    """Runs cargo in the copy, and returns its output. Raises CalledProcessError if cargo fails."""
-    words = ["cargo", command, *PACKAGE, *arguments]
-    return subprocess.run(
-        words, cwd=COPY, env=ENVIRONMENT, capture_output=True, text=True, check=True
-    ).stdout
-
-
-def first_failure(selection: list[str], timeout: float) -> str | None:
+def first_failure(selection: str, timeout: float) -> str | None:
     """Runs tests until one fails, and returns its name."""
-    cargo("test", "--no-run", *selection)
+    words = [*CARGO_TEST, *selection.split()]
+    subprocess.run([*words, "--no-run", "--quiet"], cwd=COPY, env=ENVIRONMENT, check=True)
     with subprocess.Popen(
-        ["cargo", "test", *PACKAGE, *selection],
+        [*words, "--", "--include-ignored"],
         cwd=COPY,
         env=ENVIRONMENT,
         text=True,
@@ -193,9 +155,9 @@ def first_failure(selection: list[str], timeout: float) -> str | None:
 
 def first_failing_seed(seeds: int, first: int = 0) -> SeedFailure | None:
     """Simulates the seeds from `first` until one fails."""
-    words = ["cargo", "run", "--profile", "simulation", "-p", "fencelock-sim"]
+    words = ["cargo", "run", "--quiet", "--profile", "simulation", "-p", "fencelock-sim"]
     environment = ENVIRONMENT | {"SEED": "", "FROM": str(first), "SEEDS": str(seeds)}
-    run = subprocess.run(words, cwd=COPY, env=environment, capture_output=True, text=True)
+    run = subprocess.run(words, cwd=COPY, env=environment, stdout=subprocess.PIPE, text=True)
     if failures := re.findall(r"^SEED=(\d+) .*?: (.*)", run.stdout, re.MULTILINE):
         return min(SeedFailure(int(seed), message) for seed, message in failures)
     run.check_returncode()
@@ -217,22 +179,6 @@ def publish(failures: dict[str, SeedFailure]) -> None:
     subprocess.run([sys.executable, script, "planted bugs"], input=table, text=True, check=True)
 
 
-def for_each(mutants: list[Mutant], problem: Callable[[Mutant], str | None]) -> list[str]:
-    """Applies each mutant to the copy in turn, and returns the problems."""
-    problems = []
-    for number, mutant in enumerate(mutants, 1):
-        print(f"{number}/{len(mutants)} {mutant.name}", flush=True)
-        with applied(mutant):
-            try:
-                message = problem(mutant)
-            except subprocess.CalledProcessError as error:
-                message = f"DOES NOT COMPILE\n{error.stderr[-3000:]}"
-        if message:
-            print(f"    {message}", flush=True)
-            problems.append(f"{mutant.name}: {message.splitlines()[0]}")
-    return problems
-
-
 def check_applies(mutants: list[Mutant]) -> list[str]:
     problems = []
     for mutant in mutants:
@@ -243,41 +189,35 @@ def check_applies(mutants: list[Mutant]) -> list[str]:
     return problems
 
 
-def check_compiles(mutants: list[Mutant]) -> list[str]:
-    def check(_: Mutant | None = None) -> None:
-        # With `--examples`, the dependencies have the same features as in tests, and are reused.
-        cargo("check", "--lib", "--examples")
-
-    copy_work_tree()
-    check()
-    in_rust = [m for m in mutants if any(file.endswith(".rs") for file, _, _ in m.edits)]
-    return for_each(in_rust, check)
-
-
 def check_caught(mutants: list[Mutant]) -> list[str]:
     copy_work_tree()
-    timeouts: dict[tuple[str, ...], float] = {}
+    timeouts: dict[str, float] = {}
     for selection in [selection for mutant in mutants for selection in mutant.selections()]:
-        if tuple(selection) not in timeouts:
+        if selection not in timeouts:
             start = time.monotonic()
             if failure := first_failure(selection, BASELINE_TIMEOUT):
                 return [f"a test fails without any mutant: {failure}"]
             # This includes the time to build, so that the timeout also suits a busy machine.
-            timeouts[tuple(selection)] = max(MIN_TIMEOUT, 2 * (time.monotonic() - start))
+            timeouts[selection] = max(MIN_TIMEOUT, 2 * (time.monotonic() - start))
     failures: dict[str, SeedFailure] = {}
 
-    def survival(mutant: Mutant) -> str | None:
+    def catcher(mutant: Mutant) -> str | None:
         for selection in mutant.selections():
-            if failure := first_failure(selection, timeouts[tuple(selection)]):
-                print(f"    caught by {failure}", flush=True)
-                return None
-        if mutant.seeds() and (found := first_failing_seed(mutant.seeds())):
-            print(f"    caught by SEED={found.seed}: {found.message}", flush=True)
+            if failure := first_failure(selection, timeouts[selection]):
+                return failure
+        if found := first_failing_seed(mutant.seeds()):
             failures[mutant.name] = found
-            return None
-        return "SURVIVED"
+            return f"SEED={found.seed}: {found.message}"
+        return None
 
-    problems = for_each(mutants, survival)
+    problems = []
+    for number, mutant in enumerate(mutants, 1):
+        print(f"{number}/{len(mutants)} {mutant.name}", flush=True)
+        with applied(mutant):
+            if test := catcher(mutant):
+                print(f"    caught by {test}", flush=True)
+            else:
+                problems.append(f"{mutant.name}: SURVIVED")
     for seed in sorted({found.seed for found in failures.values()}):
         if first_failing_seed(1, first=seed):
             return [*problems, f"SEED={seed} fails without any mutant"]
@@ -288,28 +228,14 @@ def check_caught(mutants: list[Mutant]) -> list[str]:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("words", nargs="*", help="select the mutants with one of these in the name")
-    parser.add_argument("--list", action="store_true", help="only print the names")
-    parser.add_argument(
-        "--check",
-        choices=["applies", "compiles", "caught"],
-        default="caught",
-        help="only check that each mutant applies, or also compiles; neither needs a server",
-    )
+    parser.add_argument("--check", action="store_true", help="only check that each mutant applies")
     options = parser.parse_args()
     mutants = [m for m in MUTANTS if any(word in m.name for word in options.words or [""])]
     if not mutants:
         sys.exit(f"no mutant matches {options.words}")
-    if options.list:
-        print("\n".join(mutant.name for mutant in mutants))
-        return
     problems = check_applies(mutants)
-    try:
-        if not problems and options.check == "compiles":
-            problems = check_compiles(mutants)
-        if not problems and options.check == "caught":
-            problems = check_caught(mutants)
-    except subprocess.CalledProcessError as error:
-        sys.exit(f"the build fails without any mutant:\n{error.stderr}")
+    if not problems and not options.check:
+        problems = check_caught(mutants)
     print("\n".join([*problems, f"{len(mutants)} mutants, {len(problems)} problems"]))
     sys.exit(bool(problems))
 

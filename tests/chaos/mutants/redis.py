@@ -1,7 +1,6 @@
-"""Mutants of Redis's scripts and connections. Each has a name, then triples of file, old text and new text."""
+"""Mutants of Redis's scripts. Each has a name, then triples of file, old text and new text."""
 
 LUA = "core/src/backend/redis/lua/"
-REDIS = "core/src/backend/redis/"
 
 MUTANTS = [
     # Acquire.
@@ -55,8 +54,6 @@ MUTANTS = [
     ("token: falls at a new primary that is behind", LUA + "queue.lua", "highest_seen + TOKEN_BLOCK, ", ""),
     ("acquire_fast: tokens fall at a new primary that is behind", LUA + "acquire_fast.lua",
            "if token - ARGV[5] < TOKEN_BLOCK then", "if false then"),
-    ("token: a damaged one uses up the tokens of other names", REDIS + "mod.rs",
-           "token < Token::LIMIT / 2", "token < Token::LIMIT"),
     ("token: rounded when stored", LUA + "common.lua",
            "'%016.0f %s %016.0f'", "'%s %s %s'"),
     ("record: lost = 0 after loss of the data", LUA + "queue.lua",
@@ -97,35 +94,6 @@ MUTANTS = [
     # Keys that never expire.
     ("no ttl: record", LUA + "common.lua", ", text, 'PX', RECORD_TTL + math.max(lease_ttl, ahead))", ", text)"),
     ("no ttl: lock", LUA + "queue.lua", "owner, 'PX', window or ttl, 'NX')", "owner, 'NX')"),
-    # Keys, connections, messages.
-    ("keys: one tag for all slots", REDIS + "keys.rs",
-           "base36(SLOT_HASH_TAGS[usize::from(slot)])", "base36(SLOT_HASH_TAGS[usize::from(slot) / SLOT_COUNT as usize])"),
-    ("connection: a silent connection is kept", REDIS + "transport/connection.rs",
-           "(is_trusted || !self.has_gone_silent())", "true"),
-    ("connection: every dropped request replaces the connection", REDIS + "transport/connection.rs",
-           "if !self.is_complete && silent && self.sent_at.until(Instant::now()) >= MAX_WRITE_DELAY {",
-           "if !self.is_complete && silent {",
-           REDIS + "transport/connection.rs", "SILENCE_TIMEOUT: Duration = Duration::from_millis(250)",
-           "SILENCE_TIMEOUT: Duration = Duration::from_millis(0)"),
-    ("connection: a broken connection is used again", REDIS + "transport/connection.rs",
-           "!self.state.is_broken.load(Ordering::Acquire) && ", ""),
-    ("renew: a forgotten script fails", REDIS + "transport/script_runner.rs",
-           "if failed.is_empty() {", "if true {"),
-    ("connection: a primary that became a replica is kept", REDIS + "transport/manager.rs",
-           "if error.is_rejected_by_replica() {", "if false {"),
-    ("sentinel: a confirmation counts forever", REDIS + "transport/manager.rs", ".plus(PRIMARY_CACHE_TTL)", ".plus(PRIMARY_CACHE_TTL * 100_000)"),
-    ("sentinel: silence confirms the primary", REDIS + "transport/connection.rs", "replicas >= needed", "replicas + 9 >= needed"),
-    ("sentinel: frozen sentinels are awaited", REDIS + "topology/sentinel.rs", "!matches!(reply, Some(Ok(_)))", "false"),
-    ("sentinel: a failure is never forgotten", REDIS + "topology/sentinel.rs", ".plus(REPLY_TIMEOUT)", ".plus(REPLY_TIMEOUT * 1_000)"),
-    ("sentinel: the last reply decides", REDIS + "topology/sentinel.rs", "*vote != address)", "*vote != *vote)"),
-    ("sentinel: a stall closes the connection", REDIS + "transport/connection.rs", ".plus(SENTINEL_OUTAGE_TIMEOUT)", ".plus(SENTINEL_OUTAGE_TIMEOUT / 300)"),
-    ("sentinel: the subscription stays", REDIS + "topology/sentinel.rs",
-           "last_primary.as_ref() != Some(primary)", "last_primary.as_ref().or(Some(primary)).is_none()"),
-    ("subscription: waiters do not poll once it is ready", REDIS + "transport/subscription.rs",
-           "                    self.events.on_notifications_missed();\n", ""),
-    ("subscription: never tested", REDIS + "transport/subscription.rs",
-           "self.inner.check_requested.notify_one();", ""),
-    ("subscription: not started", REDIS + "mod.rs", "self.subscription.start(mode);", ""),
     # Mutual exclusion, order and the end of a lease.
     ("acquire: a held lock is granted", LUA + "acquire.lua",
      "if not holder or min_limit then\n  if min_limit then", "if not foreign then\n  if min_limit then"),
@@ -228,8 +196,6 @@ MUTANTS = [
     ("cooldown: a new first waiter isn't woken", LUA + "queue.lua", " or step > 1 and owner ~= caller", ""),
     ("cooldown: a withdrawal wakes no waiter", LUA + "release.lua", "is_holder or is_cooldown(holder)", "is_holder"),
     ("cooldown: a dead waiter stays first", LUA + "acquire.lua", "elseif is_cooldown(holder) then", "elseif false then"),
-    ("cooldown: the client ignores the message", REDIS + "transport/subscription.rs",
-     "Some(Message::Poll(owner)) => self.events.on_lock_changed(owner),", "Some(Message::Poll(_)) => {}"),
     ("handover: waiter 101 isn't woken", LUA + "queue.lua", "  wake(first_waiter())\n", ""),
     ("renew: shortens a lease", LUA + "renew.lua",
      "math.max(left, redis.call('PTTL', KEYS[1]))", "left"),
