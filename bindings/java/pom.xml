@@ -27,6 +27,8 @@
     <project.build.outputTimestamp>2026-01-01T00:00:00Z</project.build.outputTimestamp>
     <!-- `make test` collects the reports of all modules in one folder. -->
     <test.reports>${project.build.directory}/surefire-reports</test.reports>
+    <!-- The profile all-tests adds the tests with @Tag("slow"). -->
+    <excludedGroups>slow</excludedGroups>
     <jackson.version>2.21.8</jackson.version>
     <junit.version>5.14.4</junit.version>
     <mariadb.version>3.5.7</mariadb.version>
@@ -38,9 +40,9 @@
       <resource>
         <directory>src/main/resources</directory>
       </resource>
-      <!-- `make java` and `make uniffi` put the native libraries here. -->
+      <!-- `make uniffi` puts the native library for Kotlin here. -->
       <resource>
-        <directory>${project.build.directory}/native</directory>
+        <directory>${project.build.directory}/jna</directory>
       </resource>
       <resource>
         <directory>${project.basedir}/../../..</directory>
@@ -101,6 +103,10 @@
           </configuration>
         </plugin>
         <plugin>
+          <artifactId>maven-antrun-plugin</artifactId>
+          <version>3.1.0</version>
+        </plugin>
+        <plugin>
           <artifactId>maven-source-plugin</artifactId>
           <version>3.4.0</version>
         </plugin>
@@ -115,6 +121,34 @@
         </plugin>
       </plugins>
     </pluginManagement>
+    <plugins>
+      <!-- `mvn -N spotless:apply` formats all Java files of the repository. -->
+      <plugin>
+        <groupId>com.diffplug.spotless</groupId>
+        <artifactId>spotless-maven-plugin</artifactId>
+        <version>3.5.1</version>
+        <inherited>false</inherited>
+        <configuration>
+          <!-- The patterns can't leave this folder, and some Java files belong to no module. -->
+          <baseDir>${project.basedir}/../..</baseDir>
+          <lineEndings>UNIX</lineEndings>
+          <java>
+            <includes>
+              <include>bindings/java/**/*.java</include>
+              <include>examples/**/*.java</include>
+              <include>tests/**/*.java</include>
+            </includes>
+            <excludes>
+              <exclude>**/target/**</exclude>
+              <exclude>**/node_modules/**</exclude>
+            </excludes>
+            <palantirJavaFormat>
+              <version>2.71.0</version>
+            </palantirJavaFormat>
+          </java>
+        </configuration>
+      </plugin>
+    </plugins>
   </build>
 
   <profiles>
@@ -146,15 +180,15 @@
       </modules>
     </profile>
     <profile>
-      <id>quick-tests</id>
+      <id>all-tests</id>
       <activation>
         <property>
           <name>env.FENCELOCK_TEST_TIER</name>
-          <value>quick</value>
+          <value>all</value>
         </property>
       </activation>
       <properties>
-        <excludedGroups>slow</excludedGroups>
+        <excludedGroups/>
       </properties>
     </profile>
   </profiles>

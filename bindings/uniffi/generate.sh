@@ -21,5 +21,5 @@ rm -rf $generated
 sed -i.before 's/^@file:Suppress(.*)/@file:Suppress("warnings")/' $generated/dev/fencelock/kotlin/ffi/fencelock.kt
 rm $generated/dev/fencelock/kotlin/ffi/*.before
 # JNA looks for the library in this folder of the jar.
-mkdir -p "$kotlin/native/$jna_platform"
-strip -x -o "$kotlin/native/$jna_platform/$library" "$built/$library"
+mkdir -p "$kotlin/jna/$jna_platform"
+strip -x -o "$kotlin/jna/$jna_platform/$library" "$built/$library"

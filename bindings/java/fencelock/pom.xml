@@ -20,8 +20,12 @@
     <maven.compiler.testRelease>17</maven.compiler.testRelease>
     <!-- The class Json needs the names of the constructors' parameters. -->
     <maven.compiler.parameters>true</maven.compiler.parameters>
-    <!-- Keeps the native library out of the sources jar. -->
-    <maven.source.excludeResources>true</maven.source.excludeResources>
+    <!-- Cargo's profile for the native library. `dev` builds faster, and has the hooks for tests. -->
+    <cargo.profile>release</cargo.profile>
+    <cargo.flags/>
+    <cargo.targetDir>${project.basedir}/../../../target</cargo.targetDir>
+    <!-- Keeps the library of the previous build, for steps that run next to other builds. -->
+    <cargo.skip>false</cargo.skip>
   </properties>
 
   <dependencies>
@@ -92,6 +96,71 @@
 
   <build>
     <plugins>
+      <plugin>
+        <groupId>org.codehaus.mojo</groupId>
+        <artifactId>exec-maven-plugin</artifactId>
+        <version>3.6.4</version>
+        <executions>
+          <execution>
+            <id>build-native-library</id>
+            <phase>generate-resources</phase>
+            <goals>
+              <goal>exec</goal>
+            </goals>
+            <configuration>
+              <skip>${cargo.skip}</skip>
+              <executable>cargo</executable>
+              <commandlineArgs>build -p fencelock-java --profile ${cargo.profile} ${cargo.flags}</commandlineArgs>
+              <environmentVariables>
+                <CARGO_TARGET_DIR>${cargo.targetDir}</CARGO_TARGET_DIR>
+              </environmentVariables>
+            </configuration>
+          </execution>
+        </executions>
+      </plugin>
+      <plugin>
+        <artifactId>maven-antrun-plugin</artifactId>
+        <executions>
+          <execution>
+            <id>copy-native-library</id>
+            <phase>process-resources</phase>
+            <goals>
+              <goal>run</goal>
+            </goals>
+            <configuration>
+              <skip>${cargo.skip}</skip>
+              <target>
+                <!-- Translates Rust's name of this platform to that of NativeLoader. -->
+                <exec executable="rustc" outputproperty="rust.host" logError="true" failonerror="true">
+                  <arg line="--print host-tuple"/>
+                </exec>
+                <loadresource property="native.resource">
+                  <propertyresource name="rust.host"/>
+                  <filterchain>
+                    <replaceregex pattern="^(\w+)-.*-linux-gnu$" replace="linux-\1/libfencelock_java.so"/>
+                    <replaceregex pattern="^(\w+)-.*-linux-musl$" replace="linux-musl-\1/libfencelock_java.so"/>
+                    <replaceregex pattern="^(\w+)-apple-darwin$" replace="macos-\1/libfencelock_java.dylib"/>
+                    <replaceregex pattern="^(\w+)-pc-windows-.*" replace="windows-\1/fencelock_java.dll"/>
+                  </filterchain>
+                </loadresource>
+                <fail message="fencelock supports Linux, macOS and Windows, but not ${rust.host}">
+                  <condition>
+                    <equals arg1="${native.resource}" arg2="${rust.host}"/>
+                  </condition>
+                </fail>
+                <basename property="native.file" file="${native.resource}"/>
+                <condition property="cargo.folder" value="debug" else="${cargo.profile}">
+                  <equals arg1="${cargo.profile}" arg2="dev"/>
+                </condition>
+                <!-- The previous copy can be newer, and from another profile. -->
+                <copy file="${cargo.targetDir}/${cargo.folder}/${native.file}"
+                      tofile="${project.build.outputDirectory}/dev/fencelock/native/${native.resource}"
+                      overwrite="true"/>
+              </target>
+            </configuration>
+          </execution>
+        </executions>
+      </plugin>
       <plugin>
         <artifactId>maven-javadoc-plugin</artifactId>
         <configuration>
