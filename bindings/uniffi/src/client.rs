@@ -61,6 +61,8 @@ impl Client {
 
     /// Returns the state of one name in the backend.
     pub async fn inspect(&self, name: String) -> std::result::Result<LockInfo, FencelockError> {
+        #[cfg(debug_assertions)]
+        crate::test_hooks::fail_on_request(&name).await?;
         Ok(run(self.client.inspect(name)).await?.to_model())
     }
 
@@ -88,11 +90,6 @@ impl Client {
     /// uses that name for freeing this object.
     pub async fn shutdown(&self) -> std::result::Result<(), FencelockError> {
         run_detached(self.client.close()).await
-    }
-
-    /// Panics, so that a test can check that the host gets an error.
-    pub async fn panic_for_test(&self) -> std::result::Result<(), FencelockError> {
-        run(async { panic!("asked for by a test") }).await
     }
 }
 

@@ -63,13 +63,3 @@ impl From<Error> for FencelockError {
         case(error)
     }
 }
-
-/// Fails with an error of the kind with this index. The message begins with the kind's code, so a
-/// test can check that each kind has its own case.
-#[uniffi::export]
-pub fn fail_for_test(index: u32) -> Result<u32, FencelockError> {
-    match ErrorKind::ALL.get(index as usize) {
-        Some(kind) => Err(Error::new(*kind, kind.code()).into()),
-        None => Ok(index),
-    }
-}

@@ -12,9 +12,11 @@ mod info;
 mod lease;
 mod lock;
 mod pending;
+#[cfg(debug_assertions)]
+mod test_hooks;
 
 pub use client::{Client, ClientOptions, connect};
-pub use error::{FencelockError, fail_for_test};
+pub use error::FencelockError;
 pub use host::{Language, Logger, Severity, prepare, version};
 pub use lease::Lease;
 pub use lock::{Lock, LockOptions};

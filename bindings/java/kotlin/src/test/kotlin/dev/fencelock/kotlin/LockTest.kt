@@ -1,6 +1,5 @@
 package dev.fencelock.kotlin
 
-import dev.fencelock.kotlin.ffi.failForTest
 import java.nio.file.Path
 import java.util.concurrent.LinkedBlockingQueue
 import java.util.concurrent.TimeUnit
@@ -459,18 +458,26 @@ class LockTest {
         Fencelock.connect("redis://127.0.0.1:1/", lazy = true).shutdown()
     }
 
+    /** An unoptimised library fails on request, when a test inspects a name below `fail_for_test/`. */
+    private suspend fun requireTestHooks(client: Fencelock) {
+        val hasHooks = runCatching { client.inspect("fail_for_test/0") }.isFailure
+        requireOrSkip(hasHooks, "an optimised library has no test hooks")
+    }
+
     @Test
-    fun eachErrorKindHasItsOwnClass() {
+    fun eachErrorKindHasItsOwnClass() = test {
         val codes = mutableListOf<String>()
-        while (true) {
-            try {
-                failForTest(codes.size.toUInt())
-                break
-            } catch (error: dev.fencelock.kotlin.ffi.FencelockException) {
-                val ours = toPublicException(error)
-                // The message begins with the core's code.
-                assertEquals(ours.code, ours.message!!.substringBefore(':'))
-                codes += ours.code
+        with("memory") { client ->
+            requireTestHooks(client)
+            while (true) {
+                try {
+                    client.inspect("fail_for_test/${codes.size}")
+                    break
+                } catch (error: FencelockException) {
+                    // The message begins with the core's code.
+                    assertEquals(error.code, error.message!!.substringBefore(':'))
+                    codes += error.code
+                }
             }
         }
         assertEquals(FencelockException::class.java.permittedSubclasses.size, codes.toSet().size)
@@ -480,7 +487,8 @@ class LockTest {
     @Test
     fun aPanicIsAnInternalError() = test {
         with("memory") { client ->
-            val error = assertFails<InternalException> { translateErrors { client.client.panicForTest() } }
+            requireTestHooks(client)
+            val error = assertFails<InternalException> { client.inspect("fail_for_test/panic") }
             assertTrue("asked for by a test" in error.message!!, error.message)
             client.lock("a").withLock { }
         }

@@ -19,6 +19,7 @@ import kotlinx.coroutines.delay
 import kotlinx.coroutines.runBlocking
 import org.junit.jupiter.api.Assertions.assertEquals
 import org.junit.jupiter.api.Assertions.assertTrue
+import org.junit.jupiter.api.Assumptions.assumeTrue
 
 /**
  * The time limit for things that should happen at once. It is long because test machines are busy.
@@ -28,11 +29,18 @@ internal val HANG_TIMEOUT = 20.seconds
 internal val BACKENDS = listOf("memory", "file", "redis")
 
 /** Returns the URL of a test server from the environment. */
-internal fun server(backend: String): String {
-    val variable = "FENCELOCK_TEST_${backend.uppercase()}_URL"
-    val url = System.getenv(variable)
-    assertTrue(!url.isNullOrEmpty()) { "$variable is not set: testkit run all …" }
-    return url
+internal fun server(backend: String): String = variable("FENCELOCK_TEST_${backend.uppercase()}_URL")
+
+private fun variable(name: String): String {
+    val value = System.getenv(name)
+    requireOrSkip(!value.isNullOrEmpty(), "$name is not set")
+    return value
+}
+
+/** Skips a test that lacks something. Under make, which provides everything, the test fails. */
+internal fun requireOrSkip(isAvailable: Boolean, reason: String) {
+    assumeTrue(isAvailable || System.getenv("FENCELOCK_TEST_TIER") != null, "$reason; run `make test-uniffi`")
+    assertTrue(isAvailable, reason)
 }
 
 internal fun withQuery(url: String, query: String): String = url + (if ('?' in url) "&" else "?") + query
@@ -112,7 +120,7 @@ internal fun redis(url: String, vararg words: String): String {
 
 /** A Redis server for a single test, which can stop it. */
 internal class RedisServer : AutoCloseable {
-    private val testkit = ProcessBuilder(System.getenv("FENCELOCK_TEST_KIT"), "serve", "redis")
+    private val testkit = ProcessBuilder(variable("FENCELOCK_TEST_KIT"), "serve", "redis")
         .redirectError(ProcessBuilder.Redirect.INHERIT).start()
     val url: String = testkit.inputReader().readLine()
 
