@@ -16,17 +16,15 @@ mod completions;
 mod fence;
 mod lease;
 mod lock;
+#[cfg(debug_assertions)]
+mod test_hooks;
 
 use std::sync::Once;
 
-use fencelock::ErrorKind;
 use fencelock_shared::{exit, log, panic};
 use jni::EnvUnowned;
 use jni::errors::ThrowRuntimeExAndDefault;
-use jni::objects::{JByteArray, JClass, JLongArray};
-use jni::sys::jlong;
-
-use crate::call::begin;
+use jni::objects::{JByteArray, JClass};
 
 #[unsafe(no_mangle)]
 extern "system" fn Java_dev_fencelock_Native_prepare(_: EnvUnowned<'_>, _: JClass<'_>) {
@@ -45,46 +43,4 @@ extern "system" fn Java_dev_fencelock_Native_version<'l>(
 ) -> JByteArray<'l> {
     env.with_env(|env| env.byte_array_from_slice(env!("CARGO_PKG_VERSION").as_bytes()))
         .resolve::<ThrowRuntimeExAndDefault>()
-}
-
-/// Returns the codes of all kinds of errors, so that a test can compare them with the classes.
-#[unsafe(no_mangle)]
-extern "system" fn Java_dev_fencelock_Native_errorCodes<'l>(
-    mut env: EnvUnowned<'l>,
-    _: JClass<'l>,
-) -> JByteArray<'l> {
-    env.with_env(|env| {
-        let codes: Vec<_> = ErrorKind::ALL.iter().map(|kind| kind.code()).collect();
-        env.byte_array_from_slice(codes.join(" ").as_bytes())
-    })
-    .resolve::<ThrowRuntimeExAndDefault>()
-}
-
-/// Returns the number of open handles, for tests that look for leaks.
-#[unsafe(no_mangle)]
-extern "system" fn Java_dev_fencelock_Native_openHandles(
-    _: EnvUnowned<'_>,
-    _: JClass<'_>,
-) -> jlong {
-    fencelock_shared::handles::open_count() as jlong
-}
-
-/// Panics, at once or later, so that a test can check that Java gets an error.
-#[unsafe(no_mangle)]
-extern "system" fn Java_dev_fencelock_Native_panicForTest<'l>(
-    mut env: EnvUnowned<'l>,
-    _: JClass<'l>,
-    call_id: jlong,
-    later: bool,
-    out: JLongArray<'l>,
-) -> JByteArray<'l> {
-    begin::<_, _, ()>(&mut env, &out, call_id, |_, cancelled| {
-        if !later {
-            panic!("asked for by a test");
-        }
-        Ok(async move {
-            cancelled.await;
-            panic!("asked for by a test")
-        })
-    })
 }

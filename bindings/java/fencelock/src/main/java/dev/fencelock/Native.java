@@ -74,12 +74,6 @@ final class Native {
 
     static native byte[] version();
 
-    static native byte[] errorCodes();
-
-    static native long openHandles();
-
-    static native byte[] panicForTest(long callId, boolean later, long[] out);
-
     /**
      * Waits until calls have completed. Writes three numbers for each of them (call id, status, value),
      * and its details.

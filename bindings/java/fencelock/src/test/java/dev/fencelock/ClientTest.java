@@ -32,7 +32,8 @@ class ClientTest {
 
     @Test
     void eachErrorKindHasItsOwnClass() {
-        String[] codes = new String(Native.errorCodes(), StandardCharsets.UTF_8).split(" ");
+        TestHooks.require();
+        String[] codes = new String(TestHooks.errorCodesForTest(), StandardCharsets.UTF_8).split(" ");
         assertTrue(codes.length >= 11);
         for (String code : codes) {
             FencelockException error = Errors.of(code, "text");
@@ -53,15 +54,16 @@ class ClientTest {
 
     @Test
     void aPanicIsAnInternalError() throws Exception {
+        TestHooks.require();
         InternalException error =
                 assertThrows(
                         InternalException.class,
-                        () -> Call.await((callId, out) -> Native.panicForTest(callId, false, out)));
+                        () -> Call.await((callId, out) -> TestHooks.panicForTest(callId, false, out)));
         assertTrue(error.getMessage().contains("asked for by a test"), error.getMessage());
         CompletableFuture<Object> later =
                 Call.async(
                         (callId, out) -> {
-                            byte[] details = Native.panicForTest(callId, true, out);
+                            byte[] details = TestHooks.panicForTest(callId, true, out);
                             Native.cancel(callId);
                             return details;
                         },

@@ -13,6 +13,7 @@ import java.util.List;
 import java.util.concurrent.FutureTask;
 import java.util.concurrent.TimeUnit;
 import org.junit.jupiter.api.DynamicTest;
+import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.TestFactory;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.api.parallel.Execution;
@@ -22,6 +23,7 @@ import org.junit.jupiter.api.parallel.ExecutionMode;
  * Runs the cases of tests/conformance, one test for each case and backend. The README there
  * describes them.
  */
+@Tag("one-jdk")
 class ConformanceTest {
     static final ObjectMapper JSON =
             new ObjectMapper().enable(DeserializationFeature.USE_BIG_DECIMAL_FOR_FLOATS);
@@ -32,10 +34,9 @@ class ConformanceTest {
     @TestFactory
     @Execution(ExecutionMode.CONCURRENT)
     List<DynamicTest> cases() throws Exception {
-        Process script =
-                new ProcessBuilder("../../../tests/conformance/cases.py", "java")
-                        .redirectError(ProcessBuilder.Redirect.INHERIT)
-                        .start();
+        ProcessBuilder command = new ProcessBuilder("python3", "../../../tests/conformance/cases.py", "java");
+        command.environment().putIfAbsent("FENCELOCK_TEST_TIER", "quick");
+        Process script = command.redirectError(ProcessBuilder.Redirect.INHERIT).start();
         JsonNode cases = JSON.readTree(script.getInputStream());
         assertEquals(0, script.waitFor());
         List<DynamicTest> tests = new ArrayList<>();

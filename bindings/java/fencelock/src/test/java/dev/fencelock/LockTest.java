@@ -24,26 +24,8 @@ import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.MethodSource;
 
 /** Tests the contract of {@code java.util.concurrent.locks.Lock} on every backend. */
-class LockTest {
+class LockTest extends TwoClients {
     private static final Duration SHORT_TIME = Duration.ofMillis(100);
-
-    @TempDir static Path directory;
-    private Fencelock client;
-    private Fencelock other;
-
-    private NamedLock open(String backend) {
-        String url = Support.url(backend, directory);
-        client = Fencelock.connect(url);
-        other = Fencelock.connect(url);
-        return client.lock("a");
-    }
-
-    @AfterEach
-    void close() {
-        assertFalse(Thread.interrupted());
-        other.close();
-        client.close();
-    }
 
     private static Support.Threads thread(Support.ThrowingRunnable work) {
         Support.Threads threads = new Support.Threads();

@@ -19,7 +19,7 @@ final class RedisServer implements AutoCloseable {
 
     RedisServer() throws IOException {
         testkit =
-                new ProcessBuilder(System.getenv("FENCELOCK_TEST_KIT"), "serve", "redis")
+                new ProcessBuilder(Support.variable("FENCELOCK_TEST_KIT"), "serve", "redis")
                         .redirectError(ProcessBuilder.Redirect.INHERIT)
                         .start();
         url = testkit.inputReader().readLine();

@@ -19,24 +19,7 @@ import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.MethodSource;
 
 /** Tests the calls that code for Redisson makes. */
-class RedissonHabitsTest {
-    @TempDir static Path directory;
-    private Fencelock client;
-    private Fencelock other;
-
-    private NamedLock open(String backend) {
-        String url = Support.url(backend, directory);
-        client = Fencelock.connect(url);
-        other = Fencelock.connect(url);
-        return client.lock("a");
-    }
-
-    @AfterEach
-    void close() {
-        other.close();
-        client.close();
-    }
-
+class RedissonHabitsTest extends TwoClients {
     private long hoursLeft() {
         return other.inspect("a").ttlLeft().plusMinutes(30).toHours();
     }

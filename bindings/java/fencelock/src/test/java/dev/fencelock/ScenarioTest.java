@@ -82,7 +82,9 @@ class ScenarioTest {
         assertEquals(LockInfo.State.FREE, rival.inspect(NAME).state());
         client.close();
         rival.close();
-        shop.close();
+        if (shop != null) {
+            shop.close();
+        }
     }
 
     @ParameterizedTest(name = "{0} on {1}, auto-commit {2}")

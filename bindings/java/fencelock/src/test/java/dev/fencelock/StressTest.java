@@ -43,10 +43,12 @@ class StressTest {
 
     @ParameterizedTest
     @ValueSource(strings = {"memory", "redis"})
+    @Tag("one-jdk")
     void g1TwoHundredThreadsExcludeEachOther(String backend) throws Exception {
+        TestHooks.require();
         try (Fencelock client = Fencelock.connect(Support.url(backend, directory))) {
             NamedLock lock = client.lock("a");
-            long handles = Native.openHandles();
+            long handles = TestHooks.openHandlesForTest();
             Support.Threads threads = new Support.Threads();
             for (int thread = 0; thread < 200; thread++) {
                 threads.start(
@@ -63,7 +65,7 @@ class StressTest {
             }
             threads.join(STRESS_TIMEOUT);
             assertEquals(4_000, counter);
-            Support.awaitTrue(() -> Native.openHandles() <= handles);
+            Support.awaitTrue(() -> TestHooks.openHandlesForTest() <= handles);
             Support.awaitFree(client, "a");
         }
     }
@@ -71,9 +73,10 @@ class StressTest {
     @ParameterizedTest
     @ValueSource(strings = {"memory", "file", "redis", "mongodb", "zookeeper"})
     void g7InterruptStormLeavesNothing(String backend) throws Exception {
+        TestHooks.require();
         try (Fencelock client = Fencelock.connect(Support.url(backend, directory), LONG_TIMEOUTS)) {
             NamedLock lock = client.lock("a");
-            long handles = Native.openHandles();
+            long handles = TestHooks.openHandlesForTest();
             Support.Threads threads = new Support.Threads();
             int[] taken = new int[1];
             List<Thread> workers =
@@ -100,7 +103,7 @@ class StressTest {
             assertEquals(taken[0], counter);
             assertTrue(counter > 0);
             Support.awaitFree(client, "a");
-            Support.awaitTrue(() -> Native.openHandles() <= handles);
+            Support.awaitTrue(() -> TestHooks.openHandlesForTest() <= handles);
         }
     }
 
@@ -160,12 +163,14 @@ class StressTest {
 
     @ParameterizedTest
     @ValueSource(strings = {"memory", "file", "redis", "mongodb", "zookeeper"})
+    @Tag("one-jdk")
     void g7RandomCancellationsLeaveNothingBehind(String backend) throws Exception {
+        TestHooks.require();
         // Some cancellations then meet an open request, and some come too late.
         int latest = backend.equals("mongodb") || backend.equals("zookeeper") ? 8_000_000 : 2_000_000;
         try (Fencelock client = Fencelock.connect(Support.url(backend, directory))) {
             NamedLock lock = client.lock("a");
-            long handles = Native.openHandles();
+            long handles = TestHooks.openHandlesForTest();
             Random random = new Random(11);
             int cancelled = 0;
             for (int i = 0; i < 300; i++) {
@@ -191,7 +196,7 @@ class StressTest {
             assertTrue(cancelled > 0);
             Support.awaitFree(client, "a");
             lock.acquire(Support.HANG_TIMEOUT).release();
-            Support.awaitTrue(() -> Native.openHandles() <= handles);
+            Support.awaitTrue(() -> TestHooks.openHandlesForTest() <= handles);
         }
     }
 
@@ -213,7 +218,9 @@ class StressTest {
     }
 
     @Test
+    @Tag("one-jdk")
     void memoryIsFlatOverDistinctNames() throws Exception {
+        TestHooks.require();
         try (Fencelock client = Fencelock.connect("memory:")) {
             var sizes = new ArrayList<Long>();
             // The JVM first grows to its normal size. A leak of 100 bytes for each lock grows by
@@ -234,7 +241,7 @@ class StressTest {
             Support.awaitTrue(
                     () -> {
                         System.gc();
-                        return Native.openHandles() < 100;
+                        return TestHooks.openHandlesForTest() < 100;
                     });
         }
     }

@@ -3,6 +3,7 @@ package dev.fencelock;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 import static org.junit.jupiter.api.Assertions.fail;
+import static org.junit.jupiter.api.Assumptions.assumeTrue;
 
 import java.io.BufferedReader;
 import java.io.File;
@@ -30,7 +31,7 @@ final class Support {
     static final Duration HANG_TIMEOUT = Duration.ofSeconds(20);
 
     /** True if only the quick tier runs. Its tests must pass even if a process stalls for seconds. */
-    static final boolean QUICK = "quick".equals(System.getenv("FENCELOCK_TEST_TIER"));
+    static final boolean QUICK = !"all".equals(System.getenv("FENCELOCK_TEST_TIER"));
 
     /**
      * The delay that a busy machine may cause. A request to a silent server takes longer. The quick
@@ -64,10 +65,20 @@ final class Support {
 
     /** Returns the URL of a test server from the environment. */
     static String server(String backend) {
-        String variable = "FENCELOCK_TEST_" + backend.toUpperCase() + "_URL";
-        String url = System.getenv(variable);
-        assertTrue(url != null && !url.isEmpty(), variable + " is not set: testkit run all …");
-        return url;
+        return variable("FENCELOCK_TEST_" + backend.toUpperCase() + "_URL");
+    }
+
+    /** Returns a variable that the test kit sets. */
+    static String variable(String name) {
+        String value = System.getenv(name);
+        require(value != null && !value.isEmpty(), name + " is not set; run `make test-java`");
+        return value;
+    }
+
+    /** Skips a test that lacks something. Under make, which provides everything, the test fails. */
+    static void require(boolean isAvailable, String reason) {
+        assumeTrue(isAvailable || System.getenv("FENCELOCK_TEST_TIER") != null, reason);
+        assertTrue(isAvailable, reason);
     }
 
     static String withQuery(String url, String query) {

@@ -78,7 +78,9 @@ class TransactionBodyTest {
         assertTrue(isFree("outer") && isFree("inner"));
         client.close();
         other.close();
-        shop.close();
+        if (shop != null) {
+            shop.close();
+        }
     }
 
     @ParameterizedTest

@@ -38,6 +38,7 @@ import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 
 /** The place of the lock among the other advice of a method. */
+@NeedsPostgresql
 class AdviceOrderTest {
     private static final String INNERMOST = "fencelock.order=" + Ordered.LOWEST_PRECEDENCE;
 

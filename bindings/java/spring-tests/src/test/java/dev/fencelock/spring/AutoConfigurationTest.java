@@ -45,8 +45,6 @@ import reactor.core.publisher.Mono;
 
 /** Tests the beans for different properties and libraries. */
 class AutoConfigurationTest {
-    private static final String REDIS = Database.serverUrl("redis");
-
     private final ApplicationContextRunner application =
             new ApplicationContextRunner()
                     .withConfiguration(AutoConfigurations.of(FencelockAutoConfiguration.class))
@@ -135,7 +133,7 @@ class AutoConfigurationTest {
     @Tag("slow")
     void healthShowsWhetherTheBackendReplies() {
         application
-                .withPropertyValues("fencelock.url=" + REDIS)
+                .withPropertyValues("fencelock.url=" + Database.serverUrl("redis"))
                 .run(context -> assertEquals("UP", health(context)));
         application
                 .withPropertyValues("fencelock.url=redis://127.0.0.1:1/?fl.connect_timeout_ms=200")

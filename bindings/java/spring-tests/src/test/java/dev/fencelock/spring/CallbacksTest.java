@@ -19,6 +19,7 @@ import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 
 /** The callbacks of a transaction, such as the eviction of a cache, run under its lock. */
+@NeedsPostgresql
 class CallbacksTest {
     private static Database database;
     private static App app;

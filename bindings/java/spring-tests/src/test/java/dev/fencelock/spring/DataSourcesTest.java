@@ -38,6 +38,7 @@ import org.springframework.jdbc.datasource.embedded.EmbeddedDatabaseBuilder;
 import org.springframework.jdbc.datasource.embedded.EmbeddedDatabaseType;
 
 /** Pools and wrappers: each is fenced under a lock, and works as before without one. */
+@NeedsPostgresql
 class DataSourcesTest {
     private static Database database;
 

@@ -1,5 +1,7 @@
 package dev.fencelock.spring;
 
+import static org.junit.jupiter.api.Assumptions.assumeTrue;
+
 import com.zaxxer.hikari.HikariDataSource;
 import dev.fencelock.jdbc.Fence;
 import java.net.URI;
@@ -18,7 +20,7 @@ import org.springframework.jdbc.datasource.DriverManagerDataSource;
  * products 1 and 2 have 100 units each. The methods use connections that no application knows.
  */
 final class Database implements AutoCloseable {
-    static final boolean QUICK = "quick".equals(System.getenv("FENCELOCK_TEST_TIER"));
+    static final boolean QUICK = !"all".equals(System.getenv("FENCELOCK_TEST_TIER"));
 
     final String name = "t_" + UUID.randomUUID().toString().replace("-", "");
 
@@ -59,8 +61,22 @@ final class Database implements AutoCloseable {
 
     /** Returns the URL that the test kit has set for a server, such as {@code redis}. */
     static String serverUrl(String server) {
-        String variable = "FENCELOCK_TEST_" + server.toUpperCase(Locale.ROOT) + "_URL";
-        return Objects.requireNonNull(System.getenv(variable), variable + " is not set");
+        return variable("FENCELOCK_TEST_" + server.toUpperCase(Locale.ROOT) + "_URL");
+    }
+
+    /** Returns a variable that the test kit sets. Without the variable, the test is skipped, or fails under make. */
+    static String variable(String name) {
+        String reason = name + " is not set; run `make test-spring`";
+        assumeTrue(isExpected(name), reason);
+        return Objects.requireNonNull(System.getenv(name), reason);
+    }
+
+    static boolean expectsPostgresql() {
+        return isExpected("FENCELOCK_TEST_POSTGRESQL_URL");
+    }
+
+    private static boolean isExpected(String variable) {
+        return System.getenv(variable) != null || System.getenv("FENCELOCK_TEST_TIER") != null;
     }
 
     /** Returns the JDBC URL of a database, or of the server's default database for null. */

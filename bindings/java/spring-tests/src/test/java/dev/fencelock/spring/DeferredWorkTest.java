@@ -25,6 +25,7 @@ import org.springframework.web.context.request.async.DeferredResult;
 import reactor.core.publisher.Mono;
 
 /** Results whose work outlives the method, where the declared type doesn't show it. */
+@NeedsPostgresql
 class DeferredWorkTest {
     private static Database database;
     private static App app;

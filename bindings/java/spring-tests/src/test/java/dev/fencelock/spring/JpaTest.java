@@ -20,6 +20,7 @@ import org.springframework.orm.jpa.SharedEntityManagerCreator;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 
 /** A lock leaves the entities of its caller alone. */
+@NeedsPostgresql
 class JpaTest {
     private static Database database;
     private static App app;

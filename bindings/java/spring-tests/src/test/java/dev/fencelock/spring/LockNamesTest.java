@@ -34,6 +34,7 @@ import org.springframework.stereotype.Component;
 import org.springframework.transaction.annotation.Transactional;
 
 /** The names that a call locks. */
+@NeedsPostgresql
 class LockNamesTest {
     private static Database database;
     private static App app;

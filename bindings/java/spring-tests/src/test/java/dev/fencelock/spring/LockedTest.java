@@ -53,6 +53,7 @@ import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 
 /** Transactions under {@link Locked} and {@link Locks}, over JDBC. */
+@NeedsPostgresql
 class LockedTest {
     private static final String NAME = "product/1";
     private static final String OVERTAKEN = "another holder has been in the database";

@@ -51,6 +51,7 @@ import org.springframework.transaction.support.TransactionSynchronizationManager
 import org.springframework.transaction.support.TransactionTemplate;
 
 /** Transaction managers and routes: each set-up is fenced, or its error names the cure. */
+@NeedsPostgresql
 class ManagersTest {
     private static Database database;
     private static Database east;

@@ -48,6 +48,7 @@ import org.springframework.util.ReflectionUtils;
 import org.springframework.web.server.ResponseStatusException;
 
 /** Locks with several transactions: inside an open one, around two, and behind a frozen one. */
+@NeedsPostgresql
 class OpenTransactionsTest {
     private static final String DATABASES = "dev.fencelock.spring.Database#kinds";
     private static final Map<String, Database> SHARED_DATABASES = new HashMap<>();

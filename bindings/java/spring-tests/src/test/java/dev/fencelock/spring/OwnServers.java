@@ -11,7 +11,6 @@ import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
-import java.util.Objects;
 
 /** Starts servers with settings that the shared ones lack, such as passwords. */
 final class OwnServers implements AutoCloseable {
@@ -38,13 +37,8 @@ final class OwnServers implements AutoCloseable {
         String settings = String.join("\n", lines);
         write(port + ".conf", "bind 127.0.0.1\nport " + port + "\n" + settings + "\n");
         String mode = settings.contains("sentinel monitor") ? " --sentinel" : "";
-        awaitPort(start(program("REDIS_SERVER"), port + ".conf" + mode), port);
+        awaitPort(start(Database.variable("FENCELOCK_TEST_REDIS_SERVER"), port + ".conf" + mode), port);
         return port;
-    }
-
-    private static String program(String name) {
-        String variable = "FENCELOCK_TEST_" + name;
-        return Objects.requireNonNull(System.getenv(variable), variable + " is not set");
     }
 
     private Process start(String program, String arguments) throws IOException {

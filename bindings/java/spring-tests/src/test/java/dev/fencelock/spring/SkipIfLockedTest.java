@@ -33,6 +33,7 @@ import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 
 /** Methods that make one attempt at their lock. */
+@NeedsPostgresql
 class SkipIfLockedTest {
     private static Database database;
     private static App app;
