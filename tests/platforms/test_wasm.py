@@ -60,6 +60,14 @@ def test_g2_the_watchdog_renews_while_the_thread_is_free(
     assert host("renewal", redis_url, name) == [True, True]
 
 
+def test_g2_a_renewal_takes_a_ttl_and_never_shortens_a_lease(
+    host: Worker, redis_url: str, name: str
+) -> None:
+    rejected, remaining = host("extension", redis_url, name)
+    assert [error.split(":")[0] for error in rejected] == ["INVALID_ARGUMENT"] * 4
+    assert 300_000 < remaining <= 600_000
+
+
 def test_g2_a_busy_thread_loses_its_lease_and_finds_out_at_once(
     host: Worker, redis_url: str, name: str
 ) -> None:
@@ -131,20 +139,24 @@ def test_a_lease_neither_keeps_the_process_alive_nor_ends_with_it(
 def test_g2_a_panic_loses_the_leases_of_its_own_instance_only(redis_url: str, name: str) -> None:
     code = """
         import { connect } from 'fencelock-wasm'
-        import native from './node_modules/fencelock-wasm/lib/native.js'
+        import { Instance } from './node_modules/fencelock-wasm/lib/instance.js'
         const [url, name] = process.argv.slice(1)
         const other = await (await connect(url)).lock(name).acquire()
         const lock = (await connect('memory:')).lock(name)
         const { signal } = (globalThis.lease = await lock.acquire())
         const waiting = lock.acquire().catch((error) => error.message)
-        try { native.panicForTest() } catch {}
+        // The module panics if a call names an object that doesn't exist.
+        const { call } = Instance.prototype
+        Instance.prototype.call = function (name) { return call.call(this, name, 1_000_000) }
+        try { lease.check() } catch {}
+        Instance.prototype.call = call
         const message = await waiting
         await (await connect('memory:')).lock(name).using(() => {})
         console.log(JSON.stringify([message, lease.held, signal.aborted, other.held]))
     """
     words = ["node", "--input-type=module", "-e", code, redis_url, name]
     message, *states = json.loads(subprocess.check_output(words, cwd=wasm_folder()))
-    assert "asked for by a test" in message and states == [False, True, True]
+    assert "while it uses its handle" in message and states == [False, True, True]
 
 
 def test_the_types_resolve() -> None:

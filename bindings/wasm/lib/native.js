@@ -296,5 +296,4 @@ module.exports = {
   load(module) {
     compiled = module
   },
-  panicForTest: () => sharedInstance().call('panicForTest'),
 }

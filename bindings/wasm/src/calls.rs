@@ -31,7 +31,6 @@ type Fence = RefCell<fence::Fence>;
 #[serde(rename_all = "camelCase")]
 pub(crate) enum Call {
     CheckTimeout((Timeout,)),
-    PanicForTest(),
     /// Frees an object that JavaScript has collected.
     Free((Handle,)),
 
@@ -85,7 +84,6 @@ pub(crate) fn make(call: Call) -> Result<Value> {
     let (client, lease, fence) = (get::<Client>, get::<Lease>, get::<Fence>);
     Ok(match call {
         Call::CheckTimeout((time,)) => timeout(time).map(|_| Value::Null)?,
-        Call::PanicForTest() => panic!("asked for by a test"),
         Call::Free((handle,)) => free(handle),
 
         Call::Connect(id, url, options) => {

@@ -37,6 +37,18 @@ export const SCENARIOS = {
       }),
     ),
 
+  extension: (url, name) =>
+    withClient(url, (client) =>
+      client.lock(name, { renew: false }).using(async (lease) => {
+        const invalid = [0, -1, Number.NaN, Number.POSITIVE_INFINITY]
+        const rejected = await Promise.all(invalid.map((ttl) => failure(() => lease.renew(ttl))))
+        await lease.renew(600_000)
+        await lease.renew(100)
+        await sleep(150)
+        return [rejected, lease.remaining]
+      }),
+    ),
+
   busy: (url, name) =>
     withClient(url, async (client) => {
       const lease = await client.lock(name, { ttl: 1000 }).acquire()
