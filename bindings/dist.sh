@@ -4,7 +4,7 @@
 #
 # usage: bindings/dist.sh OUT BUILT...    (such as target/packages target/wasm32-wasip2/release)
 #
-# The first build must be that of this machine, because its command prints the manual.
+# A command that runs on this machine prints the manual: HOST_COMMAND, or else that of the first build.
 # For macOS, avoid GNU options. Its bash also treats an empty array as unset.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -43,9 +43,19 @@ archive() { # NAME: packs $scratch/NAME, which it puts licences into
     "$python/python" bindings/archive.py tar "$scratch/$1" "$out/$1.tar.gz"
 }
 
+# The name of each test hook ends in `_for_test` or `ForTest`. AWS-LC has names in `_for_testing`.
+reject_test_hooks() { # FILE_OR_FOLDER...
+    [[ $built == */release ]] || return 0
+    if LC_ALL=C grep -raoHE '(_for_test|ForTest)(ing)?' "$@" | grep -v 'ing$' | sort -u >&2; then
+        echo "these optimised files have a test hook: put it under #[cfg(debug_assertions)]" >&2
+        exit 1
+    fi
+}
+
 repack_wheel() { # WHEEL
     rm -rf "$scratch/wheel"
     "$python/wheel" unpack --dest "$scratch/wheel" "$1" >/dev/null
+    reject_test_hooks "$scratch/wheel"
     local info
     info=$(echo "$scratch"/wheel/*/*.dist-info)
     # Who builds it, and in which folder, is nobody's business.
@@ -60,17 +70,21 @@ stage() { # FILE FOLDER
     cp "$1" "$2/"
 }
 
-command=$1/fencelock
+add_notices "$scratch/node"
+command=${HOST_COMMAND:-$1/fencelock}
 for built in "$@"; do
     # shellcheck source=bindings/platform.sh
     source bindings/platform.sh "$built"
     echo "== $platform"
+    for file in "$built"/*fencelock*; do
+        [[ $file == *.d || $file == *.rlib || $file == *.pdb ]] || reject_test_hooks "$file"
+    done
     if [[ $platform == wasm ]]; then
-        node bindings/node/packages.mjs pack-wasm "$built/$(library wasm)" "$out" "$notices"
+        bindings/wasm/pack.sh "$built/$(library wasm)" "$out" "$notices"
         continue
     fi
     for wheel in "$built"/wheels/*.whl; do repack_wheel "$wheel"; done
-    node bindings/node/packages.mjs pack-platform "$node_platform" "$built/$(library node)" "$out" "$notices"
+    cp "$built/$(library node)" "$scratch/node/fencelock.$node_platform.node"
     stage "$built/$(library java)" "$scratch/java/dev/fencelock/native/$platform"
     if [[ $jna_platform && -e $built/$(library uniffi) ]]; then
         stage "$built/$(library uniffi)" "$scratch/kotlin/$jna_platform"
@@ -84,9 +98,13 @@ done
 echo "== all platforms"
 # For platforms without a wheel: pip builds it there, with Rust.
 "$python/maturin" sdist --manifest-path bindings/python/Cargo.toml --out "$out"
-node bindings/node/packages.mjs pack-main "$out"
 
-mvn -B -ntp -q -f bindings/java package ${jars[@]+"${jars[@]}"} -DskipTests
+cp -R LICENSE bindings/node/{README.md,package.json,index.*,lib} "$scratch/node/"
+(cd "$scratch/node" && npm pkg delete scripts napi devDependencies)
+npm pack --silent --pack-destination "$out" "$scratch/node"
+
+# The libraries of all platforms are built already, and archive.py adds them to the jar.
+mvn -B -ntp -q -f bindings/java package ${jars[@]+"${jars[@]}"} -DskipTests -Dcargo.skip
 cp bindings/java/{fencelock,spring-boot-starter}/target/*-"$version"*.jar "$out/"
 # The pom inside each jar names this parent.
 cp bindings/java/pom.xml "$out/fencelock-parent-$version.pom"

@@ -25,7 +25,8 @@ case $target in
         jna_platform=darwin-${processor/_/-}
         ;;
     *-windows-*)
-        platform=windows-$processor node_platform=win32-$node_processor
+        # Node itself is built with MSVC, and also loads a library that MinGW has built.
+        platform=windows-$processor node_platform=win32-$node_processor-msvc
         library_prefix='' library_suffix=.dll program_suffix=.exe
         ;;
     wasm32-wasip2) platform=wasm library_prefix='' library_suffix=.wasm ;;

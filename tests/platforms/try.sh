@@ -31,9 +31,7 @@ $python -m venv venv
 
 echo "== Node and WebAssembly"
 echo '{}' >package.json
-npm install --silent --omit=optional "$packages"/fencelock-[0-9]*.tgz "$packages"/fencelock-wasm-*.tgz
-node_platform=$(node -p "require('./node_modules/fencelock/lib/platform.js').platform")
-npm install --silent --omit=optional "$packages/fencelock-$node_platform"-*.tgz
+npm install --silent "$packages"/fencelock-[0-9]*.tgz "$packages"/fencelock-wasm-*.tgz
 node program.mjs fencelock exit "$url" try
 is_free
 node program.mjs fencelock-wasm exit memory: try

@@ -1,56 +1,67 @@
 'use strict'
 
-// The native module. A module built by `make node` comes first, then that of the platform's
-// package. FENCELOCK_NODE_MODULE names another file for the first, such as the build of the tests.
+// Loads the native module. The package has one file for each platform that was built.
+//
+// The loader that the napi CLI generates doesn't fit: it falls back to packages such as
+// fencelock-linux-x64-gnu, which fencelock doesn't publish.
 
-const { existsSync } = require('node:fs')
+const { existsSync, readFileSync } = require('node:fs')
 const { createRequire } = require('node:module')
 const { join } = require('node:path')
-const { PLATFORMS, platform } = require('./platform.js')
+const { version } = require('../package.json')
 
-function loadLocalBuild() {
-  const module = `fencelock.${platform}.node`
-  const file = join(__dirname, '..', process.env.FENCELOCK_NODE_MODULE || module)
+/** The supported platforms, as the napi CLI names them. */
+const PLATFORMS = [
+  'darwin-arm64',
+  'darwin-x64',
+  'linux-arm64-gnu',
+  'linux-arm64-musl',
+  'linux-x64-gnu',
+  'linux-x64-musl',
+  'win32-x64-msvc',
+]
+
+/** Returns true if this process runs on musl, as on Alpine. A system can have both C libraries. */
+function isMusl() {
+  try {
+    return /\/ld-musl-|-linux-musl\/libc\.so/.test(readFileSync('/proc/self/maps', 'latin1'))
+  } catch {
+    return existsSync('/etc/alpine-release')
+  }
+}
+
+function currentPlatform() {
+  const { platform, arch } = process
+  if (platform === 'linux') return `linux-${arch}-${isMusl() ? 'musl' : 'gnu'}`
+  return platform === 'win32' ? `win32-${arch}-msvc` : `${platform}-${arch}`
+}
+
+/** Loads the file that FENCELOCK_NODE_MODULE names in the package's folder, such as a debug build. */
+function loadChosenModule() {
+  const name = process.env.FENCELOCK_NODE_MODULE
+  if (!name) return undefined
+  const file = join(__dirname, '..', name)
   // Webpack warns about a plain `require` if it can't read the argument.
   return existsSync(file) ? createRequire(__filename)(file) : undefined
 }
 
-function loadPlatformPackage() {
-  // Bundlers resolve each of these names. They accept a missing package only inside a `try`.
+function loadPlatformModule(platform) {
   try {
-    switch (platform) {
-      case 'linux-x64-gnu':
-        return require('fencelock-linux-x64-gnu')
-      case 'linux-arm64-gnu':
-        return require('fencelock-linux-arm64-gnu')
-      case 'linux-x64-musl':
-        return require('fencelock-linux-x64-musl')
-      case 'linux-arm64-musl':
-        return require('fencelock-linux-arm64-musl')
-      case 'win32-x64':
-        return require('fencelock-win32-x64')
-      case 'darwin-x64':
-        return require('fencelock-darwin-x64')
-      case 'darwin-arm64':
-        return require('fencelock-darwin-arm64')
-    }
+    // Bundlers include each file that matches this pattern.
+    return require(`../fencelock.${platform}.node`)
   } catch (cause) {
-    throw new Error(
-      `the native module of fencelock for ${platform} cannot be loaded: install the optional dependency fencelock-${platform} too, or run \`make node\` in a clone`,
-      { cause },
-    )
+    // The file exists, and the error says why the system can't load it.
+    if (cause.code === 'ERR_DLOPEN_FAILED') throw cause
+    const message = PLATFORMS.includes(platform)
+      ? `this fencelock package has no usable binary for ${platform}; run \`npm run build\` in a clone on this platform, or add the platform to the TARGETS of \`make dist\``
+      : `fencelock has no binary for ${platform}, only for ${PLATFORMS.join(', ')}; the package fencelock-wasm runs anywhere`
+    throw new Error(message, { cause })
   }
-  throw new Error(
-    `fencelock has no binary for ${platform}, only for ${PLATFORMS.join(', ')}; the package fencelock-wasm runs anywhere`,
-  )
 }
 
-const native = loadLocalBuild() ?? loadPlatformPackage()
-const { version } = require('../package.json')
+const native = loadChosenModule() ?? loadPlatformModule(currentPlatform())
 if (native.version() !== version) {
-  throw new Error(
-    `fencelock ${version} found the native module of ${native.version()}: reinstall it`,
-  )
+  throw new Error(`fencelock ${version} found the native module of ${native.version()}: rebuild it`)
 }
 native.start()
 

@@ -19,18 +19,16 @@ mod lease;
 mod lock;
 #[cfg(unix)]
 mod poll;
+#[cfg(debug_assertions)]
+mod test_hooks;
 mod value;
 mod warnings;
 
-use fencelock::fence::Dialect;
-use fencelock::{ErrorKind, Histogram};
+use fencelock::Histogram;
 use fencelock_shared::{javascript, log, panic, runtime};
-use napi::Env;
 use napi_derive::napi;
 
-use crate::bridge::{Bridge, Call};
 use crate::errors::{NativeError, to_native_error};
-use crate::value::CallResult;
 
 /// Prepares this process for calls. Each worker thread calls this again, which is harmless.
 #[napi]
@@ -51,38 +49,10 @@ pub fn close_all() {
     runtime::close_all();
 }
 
-/// Returns the codes of all error kinds, so that a test can compare them with the classes.
-#[napi]
-pub fn error_codes() -> Vec<&'static str> {
-    ErrorKind::ALL.iter().map(|kind| kind.code()).collect()
-}
-
 /// Returns the bounds between the buckets of histograms, in seconds.
 #[napi]
 pub fn buckets() -> Vec<f64> {
     Histogram::bounds().map(|bound| bound.as_secs_f64()).collect()
-}
-
-/// Returns the statement that creates the fence table.
-#[napi(catch_unwind)]
-pub fn fence_table(dialect: String) -> Result<&'static str, NativeError> {
-    dialect.parse().map(Dialect::create_table).map_err(|e| to_native_error(&e))
-}
-
-/// Panics in a call, so that a test can check the resulting error.
-#[napi(catch_unwind)]
-pub fn panic_in_call_for_test(
-    env: Env,
-    bridge: &Bridge,
-    blocking: bool,
-) -> Result<CallResult, NativeError> {
-    bridge.run(env, blocking, Call::new::<()>(async { panic!("asked for by a test") }))
-}
-
-/// Panics in a function, so that a test can check the resulting error.
-#[napi(catch_unwind)]
-pub fn panic_for_test() {
-    panic!("asked for by a test")
 }
 
 /// Throws if the timeout of a wait is invalid.

@@ -1,7 +1,6 @@
 // Tests of signals that end a wait. Cancelled waits leave nothing behind (G7).
 
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { connect } from '../index.mjs'
 import {
@@ -12,7 +11,7 @@ import {
   onEach,
   ownRedis,
   SLOW,
-  slow,
+  test,
   uniqueName,
   waitUntil,
 } from './support.mjs'
@@ -67,7 +66,10 @@ test('a signal that is aborted later does nothing to a lease', async () => {
   await client.close()
 })
 
-slow('g7 an attempt at a silent server ends when it is aborted', { timeout: 60_000 }, async (t) => {
+test('g7 an attempt at a silent server ends when it is aborted', {
+  skip: SLOW,
+  timeout: 60_000,
+}, async (t) => {
   const { url, frozen } = await ownRedis(t)
   const client = await connect(url, { requestTimeout: 20_000 })
   const lock = client.lock(uniqueName())
@@ -125,8 +127,9 @@ async function abortAtRandomMoments(url, prefix) {
 }
 
 onEach(
-  SLOW.filter((backend) => backend !== 'redis'),
+  BACKENDS.filter((backend) => backend !== 'redis'),
   'g7 300 acquires aborted at random moments leave nothing',
+  { skip: SLOW },
   async (_, url, name) => {
     const client = await abortAtRandomMoments(url, name)
     await client.close()
@@ -148,7 +151,7 @@ async function leftovers(redis) {
 }
 
 const ON_REDIS = 'g7 300 acquires aborted at random moments leave nothing [redis]'
-slow(ON_REDIS, { timeout: 120_000 }, async (t) => {
+test(ON_REDIS, { skip: SLOW, timeout: 120_000 }, async (t) => {
   const { url, redis } = await ownRedis(t)
   const client = await abortAtRandomMoments(url, 'cancel')
   await waitUntil(async () => (await leftovers(redis)).length === 0)

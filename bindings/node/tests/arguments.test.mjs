@@ -1,8 +1,8 @@
 // G10: arguments are checked before any I/O, and errors list the allowed values.
 
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
 import * as fencelock from '../index.mjs'
+import { test } from './support.mjs'
 
 const { connect, InvalidArgumentError } = fencelock
 

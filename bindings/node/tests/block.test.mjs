@@ -2,7 +2,6 @@
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
-import { test } from 'node:test'
 import ts from 'typescript'
 import { connect, LockLostError, LockTimeoutError, UnavailableError } from '../index.mjs'
 import {
@@ -12,7 +11,8 @@ import {
   onEach,
   ownRedis,
   Program,
-  slow,
+  SLOW,
+  test,
   uniqueName,
   waitUntil,
 } from './support.mjs'
@@ -215,7 +215,9 @@ test('g2 `await using` reports a loss together with the error of the block', asy
   await client.close()
 })
 
-slow('g7 leaving never throws UnavailableError; an explicit release does', async (t) => {
+test('g7 leaving never throws UnavailableError; an explicit release does', {
+  skip: SLOW,
+}, async (t) => {
   const { url, freeze, thaw } = await ownRedis(t)
   const client = await connect(url, { requestTimeout: 700 })
   const lock = client.lock(uniqueName(), { ttl: 20_000 })

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { connect } from '../index.mjs'
-import { onEach, Program, waitUntil } from './support.mjs'
+import { onEach, Program, SLOW, waitUntil } from './support.mjs'
 
 process.env.BUN_ENABLE_CRASH_REPORTING = '0'
 
@@ -12,7 +12,7 @@ class BunProgram extends Program {
 
 /** Declares a test. `start` runs code in Bun, with a `lock` whose ttl outlasts the test. */
 function inBun(title, run) {
-  onEach(['file', 'redis'], `bun: ${title}`, async (t, url, name) => {
+  onEach(['file', 'redis'], `bun: ${title}`, { skip: SLOW }, async (t, url, name) => {
     const client = await connect(url)
     t.after(() => client.close())
     const prelude = `

@@ -2,7 +2,6 @@
 // continues.
 
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { connect, LockLostError } from '../index.mjs'
 import {
@@ -14,8 +13,10 @@ import {
   onEach,
   Program,
   SHARED,
+  SLOW,
   serverUrl,
   stop,
+  test,
   uniqueName,
   waitUntil,
 } from './support.mjs'
@@ -24,7 +25,7 @@ import {
 const TTL = 3000
 const BUSY = 1.25 * TTL
 
-test('g2 a busy event loop does not stop renewals', { timeout: 120_000 }, async (t) => {
+test('g2 a busy event loop does not stop renewals', { skip: SLOW, timeout: 120_000 }, async (t) => {
   const name = uniqueName()
   // All backends have a lease at the same time, so one busy loop tests them all.
   const urls = BACKENDS.map((backend) => backendUrl(t, backend))
@@ -52,7 +53,9 @@ test('g2 a busy event loop does not stop renewals', { timeout: 120_000 }, async 
   await Promise.all([...clients, ...others].map((client) => client.close()))
 })
 
-test('the event loop reads the replies to its calls and wakes no other thread', async (t) => {
+test('the event loop reads the replies to its calls and wakes no other thread', {
+  skip: SLOW,
+}, async (t) => {
   const code = `
 const client = await fencelock.connect(process.argv[1])
 const lock = client.lock(process.argv[2])
@@ -72,7 +75,7 @@ await client.close()
   assert.ok(switches < 300, `${switches}`)
 })
 
-test('g2 a loss shows although the event loop was blocked', async () => {
+test('g2 a loss shows although the event loop was blocked', { skip: SLOW }, async () => {
   const client = await connect('memory:')
   const lease = await client.lock('a', { ttl: 200, renew: false }).acquire()
   assert.ok(!lease.signal.aborted)
@@ -82,7 +85,7 @@ test('g2 a loss shows although the event loop was blocked', async () => {
   await client.close()
 })
 
-test('g2 a loss and its warning, which come together, both arrive', async (t) => {
+test('g2 a loss and its warning, which come together, both arrive', { skip: SLOW }, async (t) => {
   const warnings = []
   const listen = ({ message }) => warnings.push(message)
   process.on('warning', listen)
@@ -98,7 +101,7 @@ test('g2 a loss and its warning, which come together, both arrive', async (t) =>
   await client.close()
 })
 
-test('g2 a listener that throws does not lose the results of calls', async (t) => {
+test('g2 a listener that throws does not lose the results of calls', { skip: SLOW }, async (t) => {
   const code = `
 process.setUncaughtExceptionCaptureCallback((error) => console.log(error.message))
 const client = await fencelock.connect('memory:')
@@ -117,8 +120,12 @@ lease.signal.addEventListener('abort', async () => {
   assert.equal(ended, 0)
 })
 
-onEach(SHARED, 'g2 a stopped process says lost first thing', async (t, url, name) => {
-  const code = `
+onEach(
+  SHARED,
+  'g2 a stopped process says lost first thing',
+  { skip: SLOW },
+  async (t, url, name) => {
+    const code = `
 const [url, name] = process.argv.slice(1)
 const client = await fencelock.connect(url)
 const lease = await client.lock(name, { ttl: 500 }).acquire()
@@ -133,30 +140,36 @@ for (;;) {
 console.log(lease.held, lease.lost, lease.signal.aborted)
 await lease.release().catch((error) => console.log(error.code))
 `
-  const client = await connect(url)
-  const program = new Program(t, code, url, name)
-  const token = BigInt(await program.line())
-  stop(program.process)
-  const started = performance.now()
-  const lease = await client.lock(name).acquire({ timeout: HANG_TIMEOUT })
-  assert.ok(lease.token > token)
-  await sleep(Math.max(0, 1250 - (performance.now() - started)))
-  program.process.kill('SIGCONT')
-  assert.equal(await program.line(), 'false true true')
-  assert.equal(await program.line(), 'LOST')
-  assert.equal((await program.ended).code, 0)
-  assert.match(program.errors, /FencelockWarning: lease lost/)
-  assert.ok(lease.held)
-  await lease.release()
-  await client.close()
-})
+    const client = await connect(url)
+    const program = new Program(t, code, url, name)
+    const token = BigInt(await program.line())
+    stop(program.process)
+    const started = performance.now()
+    const lease = await client.lock(name).acquire({ timeout: HANG_TIMEOUT })
+    assert.ok(lease.token > token)
+    await sleep(Math.max(0, 1250 - (performance.now() - started)))
+    program.process.kill('SIGCONT')
+    assert.equal(await program.line(), 'false true true')
+    assert.equal(await program.line(), 'LOST')
+    assert.equal((await program.ended).code, 0)
+    assert.match(program.errors, /FencelockWarning: lease lost/)
+    assert.ok(lease.held)
+    await lease.release()
+    await client.close()
+  },
+)
 
-onEach(SHARED, 'a body that knows nothing of its loss is told at the end', async (_, url, name) => {
-  const client = await connect(url)
-  const lock = client.lock(name, { ttl: 300, renew: false })
-  await assert.rejects(
-    lock.using(() => busy(400)),
-    LockLostError,
-  )
-  await client.close()
-})
+onEach(
+  SHARED,
+  'a body that knows nothing of its loss is told at the end',
+  { skip: SLOW },
+  async (_, url, name) => {
+    const client = await connect(url)
+    const lock = client.lock(name, { ttl: 300, renew: false })
+    await assert.rejects(
+      lock.using(() => busy(400)),
+      LockLostError,
+    )
+    await client.close()
+  },
+)

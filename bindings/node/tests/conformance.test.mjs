@@ -5,11 +5,11 @@ import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
 import { join } from 'node:path'
-import { describe, test } from 'node:test'
+import { describe } from 'node:test'
 import { Redis } from 'ioredis'
 import * as fencelock from '../index.mjs'
 import { runCase, withQuery } from './conformance/runner.mjs'
-import { directory, ROOT, serverUrl } from './support.mjs'
+import { directory, QUICK, ROOT, serverUrl, test } from './support.mjs'
 
 async function send(...words) {
   const server = new Redis(serverUrl('redis'))
@@ -37,7 +37,8 @@ const SPACES = {
 }
 
 const cases = join(ROOT, 'tests/conformance/cases.py')
-const printed = execFileSync(cases, ['node'], { maxBuffer: Number.POSITIVE_INFINITY })
+const env = { ...process.env, FENCELOCK_TEST_TIER: QUICK ? 'quick' : 'all' }
+const printed = execFileSync(cases, ['node'], { env, maxBuffer: Number.POSITIVE_INFINITY })
 
 // Several cases run at once, because a case mostly waits and has its own space.
 describe('conformance', { concurrency: 8 }, () => {

@@ -12,7 +12,7 @@ import {
   onEach,
   ownRedis,
   SLOW,
-  slow,
+  test,
   uniqueName,
   waitUntil,
 } from './support.mjs'
@@ -79,24 +79,29 @@ onEach(BACKENDS, 'g1 the blocking form is the same lock', async (t, url, name) =
   assert.throws(() => lock.acquireSync(), ClosedError)
 })
 
-onEach(SLOW, 'g2 a fixed lease ends at its ttl, which is told', async (t, url, name) => {
-  const [client, other] = await clients(t, url)
-  const lease = await client.lock(name, { ttl: 400, renew: false }).acquire()
-  const { signal } = lease
-  assert.equal(signal, lease.signal)
-  assert.ok(lease.held && !lease.lost && !signal.aborted)
-  assert.ok(lease.remaining > 0 && lease.remaining <= 400)
-  lease.check()
-  const next = await other.lock(name).acquire({ timeout: HANG_TIMEOUT })
-  await lost(lease)
-  assert.ok(signal.reason instanceof LockLostError)
-  assert.ok(lease.lost && !lease.held)
-  assert.equal(lease.remaining, 0)
-  assert.throws(() => lease.check(), LockLostError)
-  await assert.rejects(lease.renew(), LockLostError)
-  await assert.rejects(lease.release(), LockLostError)
-  await next.release()
-})
+onEach(
+  BACKENDS,
+  'g2 a fixed lease ends at its ttl, which is told',
+  { skip: SLOW },
+  async (t, url, name) => {
+    const [client, other] = await clients(t, url)
+    const lease = await client.lock(name, { ttl: 400, renew: false }).acquire()
+    const { signal } = lease
+    assert.equal(signal, lease.signal)
+    assert.ok(lease.held && !lease.lost && !signal.aborted)
+    assert.ok(lease.remaining > 0 && lease.remaining <= 400)
+    lease.check()
+    const next = await other.lock(name).acquire({ timeout: HANG_TIMEOUT })
+    await lost(lease)
+    assert.ok(signal.reason instanceof LockLostError)
+    assert.ok(lease.lost && !lease.held)
+    assert.equal(lease.remaining, 0)
+    assert.throws(() => lease.check(), LockLostError)
+    await assert.rejects(lease.renew(), LockLostError)
+    await assert.rejects(lease.release(), LockLostError)
+    await next.release()
+  },
+)
 
 onEach(BACKENDS, 'g2 renewing sets a fixed lease to a full ttl', async (t, url, name) => {
   const [client] = await clients(t, url)
@@ -124,14 +129,19 @@ onEach(BACKENDS, 'g2 a renewal takes a ttl, and never shortens a lease', async (
   await lease.release()
 })
 
-onEach(SLOW, 'g2 the watchdog renews, max_hold ends that', async (t, url, name) => {
-  const [client] = await clients(t, url)
-  const lease = await client.lock(name, { ttl: 1200, maxHold: 2700 }).acquire()
-  await sleep(1500)
-  assert.ok(lease.held)
-  await waitUntil(() => lease.lost)
-  assert.ok(lease.signal.aborted)
-})
+onEach(
+  BACKENDS,
+  'g2 the watchdog renews, max_hold ends that',
+  { skip: SLOW },
+  async (t, url, name) => {
+    const [client] = await clients(t, url)
+    const lease = await client.lock(name, { ttl: 1200, maxHold: 2700 }).acquire()
+    await sleep(1500)
+    assert.ok(lease.held)
+    await waitUntil(() => lease.lost)
+    assert.ok(lease.signal.aborted)
+  },
+)
 
 onEach(BACKENDS, 'g6 a force release is told to the former holder', async (t, url, name) => {
   const [client, other] = await clients(t, url)
@@ -165,31 +175,39 @@ onEach(BACKENDS, 'inspect and list show the holder and who waits', async (t, url
   assert.deepEqual({ state, owner, token, ttlLeftMs, metadata }, free)
 })
 
-onEach(SLOW, 'g7 close during 20 concurrent calls ends them all', async (t, url, name) => {
-  const client = await connect(url)
-  const [other] = await clients(t, url)
-  const lease = await client.lock(name).acquire()
-  const calls = Array.from({ length: 20 }, (_, n) => {
-    if (n % 4 === 0) return client.inspect(name)
-    if (n % 4 === 1) return client.lock(`${name}/${n}`).acquire()
-    return client.lock(name).acquire()
-  })
-  const ended = Promise.allSettled(calls)
-  const started = performance.now()
-  await Promise.all([client.close(), client.close()])
-  assert.ok(performance.now() - started < 5000)
-  for (const { status, reason } of await ended) {
-    assert.ok(status === 'fulfilled' || reason instanceof ClosedError, reason)
-  }
-  assert.ok(client.closed && !lease.held && !lease.lost)
-  await assert.rejects(client.lock(name).acquire(), ClosedError)
-  await assert.rejects(client.inspect(name), ClosedError)
-  await lease.release() // closing the client has released it
-  await waitUntil(async () => (await other.inspect(name)).state === 'free')
-  await emptyQueue(other, name)
-})
+onEach(
+  BACKENDS,
+  'g7 close during 20 concurrent calls ends them all',
+  { skip: SLOW },
+  async (t, url, name) => {
+    const client = await connect(url)
+    const [other] = await clients(t, url)
+    const lease = await client.lock(name).acquire()
+    const calls = Array.from({ length: 20 }, (_, n) => {
+      if (n % 4 === 0) return client.inspect(name)
+      if (n % 4 === 1) return client.lock(`${name}/${n}`).acquire()
+      return client.lock(name).acquire()
+    })
+    const ended = Promise.allSettled(calls)
+    const started = performance.now()
+    await Promise.all([client.close(), client.close()])
+    assert.ok(performance.now() - started < 5000)
+    for (const { status, reason } of await ended) {
+      assert.ok(status === 'fulfilled' || reason instanceof ClosedError, reason)
+    }
+    assert.ok(client.closed && !lease.held && !lease.lost)
+    await assert.rejects(client.lock(name).acquire(), ClosedError)
+    await assert.rejects(client.inspect(name), ClosedError)
+    await lease.release() // closing the client has released it
+    await waitUntil(async () => (await other.inspect(name)).state === 'free')
+    await emptyQueue(other, name)
+  },
+)
 
-slow('g10 waits are limited whatever the server does', { timeout: 60_000 }, async (t) => {
+test('g10 waits are limited whatever the server does', {
+  skip: SLOW,
+  timeout: 60_000,
+}, async (t) => {
   const { url, frozen } = await ownRedis(t)
   const client = await connect(url, { requestTimeout: 700 })
   const lock = client.lock(uniqueName())
@@ -208,7 +226,10 @@ slow('g10 waits are limited whatever the server does', { timeout: 60_000 }, asyn
   await client.close()
 })
 
-slow('g2 a frozen server means lost by the deadline', { timeout: 60_000 }, async (t) => {
+test('g2 a frozen server means lost by the deadline', {
+  skip: SLOW,
+  timeout: 60_000,
+}, async (t) => {
   const { url, frozen } = await ownRedis(t)
   const client = await connect(url)
   const lock = client.lock(uniqueName(), { ttl: 500 })
@@ -227,13 +248,13 @@ slow('g2 a frozen server means lost by the deadline', { timeout: 60_000 }, async
   await client.close()
 })
 
-slow('connecting to a closed port fails at once', async () => {
+test('connecting to a closed port fails at once', { skip: SLOW }, async () => {
   const started = performance.now()
   await assert.rejects(connect('redis://127.0.0.1:1/', { connectTimeout: 2000 }), UnavailableError)
   assert.ok(performance.now() - started < 2000 + MAX_LATENESS)
 })
 
-slow('g7 a second close waits for the first', async (t) => {
+test('g7 a second close waits for the first', { skip: SLOW }, async (t) => {
   const { url } = await ownRedis(t)
   const [client, other] = [await connect(url), await connect(url)]
   for (let number = 0; number < 50; number += 1) await client.lock(`a${number}`).acquire()

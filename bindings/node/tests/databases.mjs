@@ -3,12 +3,10 @@
 import assert from 'node:assert/strict'
 import { AsyncResource } from 'node:async_hooks'
 import { randomUUID } from 'node:crypto'
-import { test } from 'node:test'
 import mysql from 'mysql2/promise'
 import pg from 'pg'
 import { connect } from '../index.mjs'
-import native from '../lib/native.js'
-import { DATABASE_KINDS, serverUrl, uniqueName } from './support.mjs'
+import { DATABASE_KINDS, serverUrl, test, testHooks, uniqueName } from './support.mjs'
 
 export const READ = 'SELECT stock FROM product'
 export const SELL = 'UPDATE product SET stock = 0, sold = sold + 1'
@@ -47,12 +45,13 @@ export async function rows(connection, sql) {
 export async function sqlDatabase(server) {
   const url = new URL(serverUrl(server))
   const dialect = url.protocol.slice(0, -1)
+  const fenceTable = testHooks().fenceTable(dialect)
   const name = databaseName()
   const admin = openPool(url.href)
   await admin.query(`CREATE DATABASE ${name}`)
   url.pathname = name
   const pool = openPool(url.href)
-  for (const sql of [native.fenceTable(dialect), PRODUCT_TABLE, FIRST_PRODUCT]) {
+  for (const sql of [fenceTable, PRODUCT_TABLE, FIRST_PRODUCT]) {
     await pool.query(sql)
   }
   return {

@@ -1,14 +1,13 @@
 // Tests the errors, stats and traces of a lock.
 
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
 import { context, trace } from '@opentelemetry/api'
 import { AsyncLocalStorageContextManager } from '@opentelemetry/context-async-hooks'
 import { MeterProvider, MetricReader } from '@opentelemetry/sdk-metrics'
 import { BasicTracerProvider } from '@opentelemetry/sdk-trace-base'
 import { connect, LockTimeoutError } from 'fencelock'
 import { instrument } from 'fencelock/opentelemetry'
-import { slow, waitUntil as until } from './support.mjs'
+import { SLOW, test, waitUntil as until } from './support.mjs'
 
 async function open(t) {
   const client = await connect('memory:')
@@ -71,39 +70,38 @@ test('the stats reach OpenTelemetry', async (t) => {
   }
 })
 
-slow(
-  'a lock carries its trace, and the span of a waiter links to that of the holder',
-  async (t) => {
-    context.setGlobalContextManager(new AsyncLocalStorageContextManager().enable())
-    const tracer = new BasicTracerProvider().getTracer('test')
-    const client = await open(t)
-    instrument(client)
-    const lock = client.lock('a')
-    const within = (name, body) =>
-      tracer.startActiveSpan
-        ? context.with(trace.setSpan(context.active(), tracer.startSpan(name)), body)
-        : body()
-    let holder
-    let holding
-    const held = new Promise((resolve) => {
-      holding = within('holder', () =>
-        lock.using(async () => {
-          holder = trace.getActiveSpan()
-          resolve()
-          await until(async () => (await client.inspect('a')).queue.length === 1)
-          await new Promise((then) => setTimeout(then, 100))
-        }),
-      )
-    })
-    await held
-    await within('waiter', () =>
+test('a lock carries its trace, and the span of a waiter links to that of the holder', {
+  skip: SLOW,
+}, async (t) => {
+  context.setGlobalContextManager(new AsyncLocalStorageContextManager().enable())
+  const tracer = new BasicTracerProvider().getTracer('test')
+  const client = await open(t)
+  instrument(client)
+  const lock = client.lock('a')
+  const within = (name, body) =>
+    tracer.startActiveSpan
+      ? context.with(trace.setSpan(context.active(), tracer.startSpan(name)), body)
+      : body()
+  let holder
+  let holding
+  const held = new Promise((resolve) => {
+    holding = within('holder', () =>
       lock.using(async () => {
-        const waiter = trace.getActiveSpan()
-        const [shown] = (await client.inspect('a')).holders
-        assert.ok(shown.trace.includes(waiter.spanContext().traceId))
-        assert.equal(waiter.links[0].context.traceId, holder.spanContext().traceId)
+        holder = trace.getActiveSpan()
+        resolve()
+        await until(async () => (await client.inspect('a')).queue.length === 1)
+        await new Promise((then) => setTimeout(then, 100))
       }),
     )
-    await holding
-  },
-)
+  })
+  await held
+  await within('waiter', () =>
+    lock.using(async () => {
+      const waiter = trace.getActiveSpan()
+      const [shown] = (await client.inspect('a')).holders
+      assert.ok(shown.trace.includes(waiter.spanContext().traceId))
+      assert.equal(waiter.links[0].context.traceId, holder.spanContext().traceId)
+    }),
+  )
+  await holding
+})

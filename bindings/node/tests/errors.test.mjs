@@ -2,18 +2,17 @@
 
 import assert from 'node:assert/strict'
 import { createRequire } from 'node:module'
-import { test } from 'node:test'
 import * as fencelock from '../index.mjs'
+import { test, testHooks } from './support.mjs'
 
 const require = createRequire(import.meta.url)
-const native = require('../lib/native.js')
 const { bridge, call, callSync } = require('../lib/calls.js')
 const { byCode, fromNative } = require('../lib/errors.js')
 
 const { FencelockError } = fencelock
 
 test('every kind of error has its class', () => {
-  const codes = native.errorCodes()
+  const codes = testHooks().errorCodes()
   assert.ok(codes.length >= 11)
   assert.equal(new Set(codes).size, codes.length)
   assert.deepEqual([...byCode.keys()].sort(), codes.sort())
@@ -37,6 +36,7 @@ test('every kind of error has its class', () => {
 })
 
 test('a panic in native code is an INTERNAL error, and the process lives', async () => {
+  const native = testHooks()
   const fault = { name: 'InternalError', code: 'INTERNAL', message: /asked for by a test/ }
   const warnings = []
   const listen = (warning) => warnings.push(warning.message)

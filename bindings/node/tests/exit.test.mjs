@@ -2,7 +2,6 @@
 // and releases its leases.
 
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
 import { connect } from '../index.mjs'
 import {
   BACKENDS,
@@ -12,6 +11,8 @@ import {
   ownRedis,
   Program,
   SHARED,
+  SLOW,
+  test,
   uniqueName,
   waitUntil,
 } from './support.mjs'
@@ -82,22 +83,27 @@ throw new Error('mine')
 }
 
 for (const [what, code] of Object.entries(CASES)) {
-  onEach(SHARED, `g7 exit with ${what} is quick, quiet, and releases`, async (t, url, name) => {
-    const client = await connect(url)
-    const program = new Program(t, PRELUDE + code, url, name)
-    const began = Number(await program.line())
-    const took = (await program.end()) - began
-    assert.ok(took < 500 + MAX_LATENESS, `${took} ms`)
-    // Without the release, the lock would be free only after its ttl of 10 s.
-    await waitUntil(async () => {
-      const { state, queue } = await client.inspect(name)
-      return state === 'free' && queue.length === 0
-    }, 5000)
-    await client.close()
-  })
+  onEach(
+    SHARED,
+    `g7 exit with ${what} is quick, quiet, and releases`,
+    { skip: SLOW },
+    async (t, url, name) => {
+      const client = await connect(url)
+      const program = new Program(t, PRELUDE + code, url, name)
+      const began = Number(await program.line())
+      const took = (await program.end()) - began
+      assert.ok(took < 500 + MAX_LATENESS, `${took} ms`)
+      // Without the release, the lock would be free only after its ttl of 10 s.
+      await waitUntil(async () => {
+        const { state, queue } = await client.inspect(name)
+        return state === 'free' && queue.length === 0
+      }, 5000)
+      await client.close()
+    },
+  )
 }
 
-onEach(BACKENDS, 'only a wait keeps the process alive', async (t, url, name) => {
+onEach(BACKENDS, 'only a wait keeps the process alive', { skip: SLOW }, async (t, url, name) => {
   const code = `
 const [url, name] = process.argv.slice(1)
 const client = await fencelock.connect(url)
@@ -112,7 +118,7 @@ console.log('got it')
   assert.match(program.errors, /FencelockWarning: lease lost/)
 })
 
-test('g2 a loss right before the end still causes a warning', async (t) => {
+test('g2 a loss right before the end still causes a warning', { skip: SLOW }, async (t) => {
   const code = `
 const client = await fencelock.connect('memory:')
 globalThis.lease = await client.lock('a', { ttl: 150, renew: false }).acquire()
@@ -126,7 +132,10 @@ process.exit()
   }
 })
 
-test('g7 an exit is quick although the server is silent', { timeout: 60_000 }, async (t) => {
+test('g7 an exit is quick although the server is silent', {
+  skip: SLOW,
+  timeout: 60_000,
+}, async (t) => {
   const { url, frozen } = await ownRedis(t)
   const code = `${PRELUDE}
 globalThis.lease = await lock.acquire()
@@ -145,42 +154,52 @@ process.stdin.once('data', () => process.exit())
   })
 })
 
-onEach(SHARED, 'g4 a killed holder blocks for its ttl at most', async (t, url, name) => {
-  const code = `
+onEach(
+  SHARED,
+  'g4 a killed holder blocks for its ttl at most',
+  { skip: SLOW },
+  async (t, url, name) => {
+    const code = `
 const [url, name] = process.argv.slice(1)
 const client = await fencelock.connect(url)
 await client.lock(name, { ttl: 500 }).acquire()
 process.kill(process.pid, 'SIGKILL')
 `
-  const client = await connect(url)
-  assert.equal((await new Program(t, code, url, name).ended).signal, 'SIGKILL')
-  await client.lock(name).using(() => {}, { timeout: 500 + 1000 + MAX_LATENESS })
-  await client.close()
-})
+    const client = await connect(url)
+    assert.equal((await new Program(t, code, url, name).ended).signal, 'SIGKILL')
+    await client.lock(name).using(() => {}, { timeout: 500 + 1000 + MAX_LATENESS })
+    await client.close()
+  },
+)
 
-onEach(SHARED, 'g4 Ctrl-C ends a wait and a blocking wait at once', async (t, url, name) => {
-  const client = await connect(url)
-  for (const wait of ['await lock.acquire()', 'lock.acquireSync()']) {
-    const lock = client.lock(name)
-    const lease = await lock.acquire()
-    const code = `
+onEach(
+  SHARED,
+  'g4 Ctrl-C ends a wait and a blocking wait at once',
+  { skip: SLOW },
+  async (t, url, name) => {
+    const client = await connect(url)
+    for (const wait of ['await lock.acquire()', 'lock.acquireSync()']) {
+      const lock = client.lock(name)
+      const lease = await lock.acquire()
+      const code = `
 const [url, name] = process.argv.slice(1)
 const client = await fencelock.connect(url)
 const lock = client.lock(name, { ttl: 500 })
 console.log('ready')
 ${wait}
 `
-    const program = new Program(t, code, url, name)
-    await program.line()
-    await waitUntil(async () => (await client.inspect(name)).queue.length === 1)
-    const began = performance.now()
-    program.process.kill('SIGINT')
-    assert.equal((await program.ended).signal, 'SIGINT')
-    assert.ok(performance.now() - began < 5000)
-    assert.equal(program.errors, '')
-    // The killed waiter couldn't withdraw, so the lock passes over it.
-    await lease.release()
-    await lock.using(() => {}, { timeout: HANG_TIMEOUT })
-  }
-  await client.close()
-})
+      const program = new Program(t, code, url, name)
+      await program.line()
+      await waitUntil(async () => (await client.inspect(name)).queue.length === 1)
+      const began = performance.now()
+      program.process.kill('SIGINT')
+      assert.equal((await program.ended).signal, 'SIGINT')
+      assert.ok(performance.now() - began < 5000)
+      assert.equal(program.errors, '')
+      // The killed waiter couldn't withdraw, so the lock passes over it.
+      await lease.release()
+      await lock.using(() => {}, { timeout: HANG_TIMEOUT })
+    }
+    await client.close()
+  },
+)

@@ -3,13 +3,21 @@
 import assert from 'node:assert/strict'
 import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Redis } from 'ioredis'
 import { Mutex } from 'redis-semaphore'
 import Redlock from 'redlock'
 import { connect, LockTimeoutError } from '../index.mjs'
-import { directory, HANG_TIMEOUT, Program, serverUrl, uniqueName, waitUntil } from './support.mjs'
+import {
+  directory,
+  HANG_TIMEOUT,
+  Program,
+  SLOW,
+  serverUrl,
+  test,
+  uniqueName,
+  waitUntil,
+} from './support.mjs'
 
 const TTL = 600
 
@@ -52,7 +60,10 @@ await rounds(() => redlock.lock(key, 20_000), (lock) => lock.unlock())
 }
 
 for (const [peer, { prefix, attempt, program }] of Object.entries(OTHER_LIBRARIES)) {
-  test(`g1 ${peer} and fencelock exclude each other`, { timeout: 60_000 }, async (t) => {
+  test(`g1 ${peer} and fencelock exclude each other`, {
+    skip: SLOW,
+    timeout: 60_000,
+  }, async (t) => {
     const url = serverUrl('redis')
     const redis = new Redis(url)
     const client = await connect(url, { prefix })
@@ -78,7 +89,10 @@ for (const [peer, { prefix, attempt, program }] of Object.entries(OTHER_LIBRARIE
     await next.release()
   })
 
-  test(`g1 ${peer} and fencelock together lose no update`, { timeout: 120_000 }, async (t) => {
+  test(`g1 ${peer} and fencelock together lose no update`, {
+    skip: SLOW,
+    timeout: 120_000,
+  }, async (t) => {
     const file = join(directory(t), 'counter')
     await writeFile(file, '0')
     const ours = `

@@ -2,12 +2,11 @@
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
-import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { connect } from '../index.mjs'
-import { uniqueName, waitUntil } from './support.mjs'
+import { SLOW, test, uniqueName, waitUntil } from './support.mjs'
 
 setFlagsFromString('--expose-gc')
 const collect = runInNewContext('gc')
@@ -37,7 +36,7 @@ const CYCLE = {
 }
 
 for (const [what, cycle] of Object.entries(CYCLE)) {
-  test(`memory is flat over ${what}`, async () => {
+  test(`memory is flat over ${what}`, { skip: SLOW }, async () => {
     const client = await connect('memory:')
     const round = async () => {
       for (let number = 0; number < CYCLES; number += AT_ONCE) {
@@ -58,7 +57,9 @@ for (const [what, cycle] of Object.entries(CYCLE)) {
   })
 }
 
-test('g7 a lease that is collected as garbage stays held, and a warning names it', async () => {
+test('g7 a lease that is collected as garbage stays held, and a warning names it', {
+  skip: SLOW,
+}, async () => {
   const client = await connect('memory:')
   const name = uniqueName()
   const warned = once(process, 'warning')

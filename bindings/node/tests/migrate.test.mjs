@@ -7,11 +7,10 @@ import { randomUUID } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { test } from 'node:test'
 import { Redis } from 'ioredis'
 import { Semaphore } from 'redis-semaphore'
 import { ConflictError, connect } from '../index.mjs'
-import { directory, ownRedis, Program, serverUrl, uniqueName } from './support.mjs'
+import { directory, ownRedis, Program, SLOW, serverUrl, test, uniqueName } from './support.mjs'
 
 const PAGE = readFileSync(new URL('../../../core/docs/migrate/README.md', import.meta.url), 'utf8')
 const ROUNDS = 25
@@ -88,19 +87,19 @@ async function lost(t, replaced, old, page = NEW) {
   return programs.length * ROUNDS - Number(await readFile(file, 'utf8'))
 }
 
-const SHARED = { 'redis://127.0.0.1:6379': serverUrl('redis').replace(/\/$/, '') }
+const sharedServer = () => ({ 'redis://127.0.0.1:6379': serverUrl('redis').replace(/\/$/, '') })
 
-test('g1 redlock on one server shares its key', { timeout: 60_000 }, async (t) => {
-  assert.equal(await lost(t, SHARED, REDLOCK), 0)
+test('g1 redlock on one server shares its key', { skip: SLOW, timeout: 60_000 }, async (t) => {
+  assert.equal(await lost(t, sharedServer(), REDLOCK), 0)
 })
 
-test('g1 redis-semaphore shares its key', { timeout: 60_000 }, async (t) => {
+test('g1 redis-semaphore shares its key', { skip: SLOW, timeout: 60_000 }, async (t) => {
   assert.match(PAGE, /Use the prefix `mutex:locks:`/)
   const page = NEW.replace("'locks:'", "'mutex:locks:'")
-  assert.equal(await lost(t, SHARED, SEMAPHORE, page), 0)
+  assert.equal(await lost(t, sharedServer(), SEMAPHORE, page), 0)
 })
 
-test('g1 redlock on several servers shares its key', { timeout: 60_000 }, async (t) => {
+test('g1 redlock on several servers shares its key', { skip: SLOW, timeout: 60_000 }, async (t) => {
   const hosts = []
   for (let server = 0; server < 3; server += 1) hosts.push(new URL((await ownRedis(t)).url).host)
   const old = REDLOCK.replace(
@@ -111,7 +110,7 @@ test('g1 redlock on several servers shares its key', { timeout: 60_000 }, async 
   assert.equal(await lost(t, {}, old, page), 0)
 })
 
-test('a semaphore of redis-semaphore is a conflict', async (t) => {
+test('a semaphore of redis-semaphore is a conflict', { skip: SLOW }, async (t) => {
   const url = serverUrl('redis')
   const redis = new Redis(url)
   const client = await connect(url, { prefix: 'semaphore:' })

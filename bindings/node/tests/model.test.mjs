@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
-import { test } from 'node:test'
 import { fromJson } from '../lib/json.js'
+import { test } from './support.mjs'
 
 const read = (path) => readFileSync(new URL(path, import.meta.url), 'utf8')
 // The native module writes no space after a colon.

@@ -1,7 +1,6 @@
 // Tests of calls that begin in a body. rivals.test.mjs has those that need one of its names.
 
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
 import {
   asOtherCaller,
   event,
@@ -15,7 +14,7 @@ import {
   shop,
   unfenced,
 } from './databases.mjs'
-import { slow } from './support.mjs'
+import { SLOW, test } from './support.mjs'
 
 async function buy(connection) {
   const [{ stock }] = await rows(connection, READ)
@@ -187,7 +186,7 @@ test('a nested call fences another database with the same lease', async (t) => {
   })
 })
 
-slow("a second target on an empty pool doesn't wait forever", async (t) => {
+test("a second target on an empty pool doesn't wait forever", { skip: SLOW }, async (t) => {
   const { url, dialect, client, lock } = await shop(t, 'postgresql')
   const pool = openPool(url, 1)
   const body = () => client.lock('b').transaction(plainAdapter({ pool, dialect }), notEntered)
@@ -195,7 +194,7 @@ slow("a second target on an empty pool doesn't wait forever", async (t) => {
   await pool.end()
 })
 
-slow("a second adapter for the same database doesn't wait forever", async (t) => {
+test("a second adapter for the same database doesn't wait forever", { skip: SLOW }, async (t) => {
   const found = await shop(t, 'postgresql')
   const adapter = () => plainAdapter(found)
   const body = (_, lease) => lease.transaction(adapter(), notEntered)

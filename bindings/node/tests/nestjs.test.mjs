@@ -4,15 +4,14 @@ import assert from 'node:assert/strict'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
-import { test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { connect } from '../index.mjs'
-import { directory, serverUrl, uniqueName } from './support.mjs'
+import { directory, SLOW, serverUrl, test, uniqueName } from './support.mjs'
 
 const require = createRequire(import.meta.url)
 const ROOT = fileURLToPath(new URL('..', import.meta.url))
 
-test('g1 the recipe for NestJS sells under the lock', async (t) => {
+test('g1 the recipe for NestJS sells under the lock', { skip: SLOW }, async (t) => {
   const page = readFileSync(new URL('../../../core/docs/frameworks.md', import.meta.url), 'utf8')
   const name = uniqueName()
   const recipe = /^```ts\n(.*?)^```$/ms

@@ -4,14 +4,14 @@ import assert from 'node:assert/strict'
 import { randomUUID } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { describe, test } from 'node:test'
+import { describe } from 'node:test'
 import { connect } from '../index.mjs'
-import native from '../lib/native.js'
 import { databaseName, event, FIRST_PRODUCT, PRODUCT_TABLE, sqlDatabase } from './databases.mjs'
-import * as libraries from './orms/libraries.mjs'
 import { runScenarios } from './scenarios.mjs'
-import { directory, ROOT, serverUrl } from './support.mjs'
+import { directory, QUICK, ROOT, SLOW, serverUrl, test, testHooks } from './support.mjs'
 
+// Only the slow tier installs these libraries.
+const libraries = QUICK ? {} : await import('./orms/libraries.mjs')
 const { LIBRARIES } = libraries
 const UNFENCED = { code: 'UNFENCED' }
 const FORGOTTEN = 'Queries that forget `tx`'
@@ -38,7 +38,7 @@ async function sqliteDatabase(t) {
   const url = `file:${directory(t)}/shop.db`
   const db = libraries.createClient({ url })
   await db.execute('PRAGMA journal_mode = WAL')
-  await db.batch([native.fenceTable('sqlite'), PRODUCT_TABLE, FIRST_PRODUCT])
+  await db.batch([testHooks().fenceTable('sqlite'), PRODUCT_TABLE, FIRST_PRODUCT])
   return {
     dialect: 'sqlite',
     url,
@@ -138,7 +138,7 @@ const MISTAKES = {
   },
 }
 
-test('each block of the page has its test', () => {
+test('each block of the page has its test', { skip: SLOW }, () => {
   const headings = BLOCKS.map(([heading]) => heading)
   assert.deepEqual(headings, [...Object.keys(LIBRARIES), FORGOTTEN])
 })
@@ -148,7 +148,7 @@ function serversOf(recipe) {
   return recipe.startsWith('Mongo') ? ['MongoDB'] : ['PostgreSQL', 'MariaDB', 'MySQL']
 }
 
-describe('the recipes', { concurrency: 4 }, () => {
+describe('the recipes', { skip: SLOW, concurrency: 4 }, () => {
   for (const recipe of Object.keys(LIBRARIES)) {
     for (const server of serversOf(recipe)) {
       test(`${recipe} [${server}]`, { timeout: 300_000, concurrency: 1 }, async (t) => {
@@ -165,14 +165,16 @@ describe('the recipes', { concurrency: 4 }, () => {
   }
 })
 
-test("g11: Drizzle's transaction on a pool's connection is reported as a commit", async (t) => {
+test("g11: Drizzle's transaction on a pool's connection is reported as a commit", {
+  skip: SLOW,
+}, async (t) => {
   const { lock, pool, sell } = await openShop(t, 'Drizzle', 'PostgreSQL')
   const { drizzle } = await libraries.load('drizzle-orm/node-postgres')
   const body = (connection) => drizzle(connection).transaction(sell)
   await assert.rejects(lock.transaction(pool, body), { ...UNFENCED, message: /may be stored/ })
 })
 
-test("Drizzle's inner transaction is a savepoint under its adapter", async (t) => {
+test("Drizzle's inner transaction is a savepoint under its adapter", { skip: SLOW }, async (t) => {
   const { lock, target, sell, fail, sold } = await openShop(t, 'Drizzle', 'PostgreSQL')
   await lock.transaction(target, async (tx) => {
     await sell(tx)
@@ -181,7 +183,7 @@ test("Drizzle's inner transaction is a savepoint under its adapter", async (t) =
   assert.equal(await sold(), 1)
 })
 
-test('g11: an adapter that begins a savepoint is rejected', async (t) => {
+test('g11: an adapter that begins a savepoint is rejected', { skip: SLOW }, async (t) => {
   const { lock, target, sell } = await openShop(t, 'Knex', 'PostgreSQL')
   await target.begin(async (trx) => {
     const inner = { ...target, begin: (work) => trx.transaction(work) }
@@ -193,7 +195,7 @@ for (const [recipe, server] of [
   ['Knex', 'MySQL'],
   ["MongoDB's driver", 'MongoDB'],
 ]) {
-  test(`g11: an adapter can't use an old snapshot [${server}]`, async (t) => {
+  test(`g11: an adapter can't use an old snapshot [${server}]`, { skip: SLOW }, async (t) => {
     const { lock, target, inOpenTransaction, read, sell } = await openShop(t, recipe, server)
     const late = inOpenTransaction(async (tx, inner) => {
       await read(tx)
@@ -204,20 +206,20 @@ for (const [recipe, server] of [
   })
 }
 
-test("Sequelize's afterCommit hook can take the same lock", async (t) => {
+test("Sequelize's afterCommit hook can take the same lock", { skip: SLOW }, async (t) => {
   const { lock, target, sell, sold } = await openShop(t, 'Sequelize', 'PostgreSQL')
   const again = () => lock.transaction(target, sell, { timeout: 20_000 })
   await lock.transaction(target, (transaction) => transaction.afterCommit(again))
   assert.equal(await sold(), 1)
 })
 
-test("g11: an adapter that forgets MongoDB's session is rejected", async (t) => {
+test("g11: an adapter that forgets MongoDB's session is rejected", { skip: SLOW }, async (t) => {
   const { lock, target, names, sell } = await openShop(t, "MongoDB's driver", 'MongoDB')
   const careless = { ...target, execute: (_, { command }) => names.db.command(command) }
   await assert.rejects(lock.transaction(careless, sell), { code: 'INVALID_ARGUMENT' })
 })
 
-test("g11: a body that MongoDB's driver runs again is fenced again", async (t) => {
+test("g11: a body that MongoDB's driver runs again is fenced again", { skip: SLOW }, async (t) => {
   const shop = await openShop(t, "MongoDB's driver", 'MongoDB')
   const { client, lock, target, read, sell, sold } = shop
   const [isRunningAgain, resumed] = [event(), event()]
@@ -237,7 +239,9 @@ test("g11: a body that MongoDB's driver runs again is fenced again", async (t) =
   assert.deepEqual([runs, await sold()], [2, 2])
 })
 
-test("g11: a body can't replace the transaction of its MongoDB session", async (t) => {
+test("g11: a body can't replace the transaction of its MongoDB session", {
+  skip: SLOW,
+}, async (t) => {
   const { lock, target, sell, sold } = await openShop(t, "MongoDB's driver", 'MongoDB')
   for (const next of [sell, () => {}]) {
     const body = async (session) => {
@@ -250,13 +254,15 @@ test("g11: a body can't replace the transaction of its MongoDB session", async (
   assert.equal(await sold(), 0)
 })
 
-test('a pool of the package mariadb is rejected with the cure', async (t) => {
+test('a pool of the package mariadb is rejected with the cure', { skip: SLOW }, async (t) => {
   const { lock, names } = await openShop(t, 'Prisma', 'MariaDB')
   await assert.rejects(lock.transaction(names.pool, assert.fail), /or an adapter/)
 })
 
 // These settings are global, so this test comes last.
-test('Sequelize and Mongoose can put a query without tx into the transaction', async (t) => {
+test('Sequelize and Mongoose can put a query without tx into the transaction', {
+  skip: SLOW,
+}, async (t) => {
   await runBlock(FORGOTTEN, libraries)
   for (const [recipe, server] of [
     ['Sequelize', 'PostgreSQL'],

@@ -5,10 +5,9 @@ import { execFileSync } from 'node:child_process'
 import { cpSync, readdirSync, readFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
-import { test } from 'node:test'
 import { fileURLToPath, pathToFileURL } from 'node:url'
 import * as fencelock from '../index.mjs'
-import { directory, onEach, SHARED, waitUntil } from './support.mjs'
+import { directory, onEach, SHARED, SLOW, test, waitUntil } from './support.mjs'
 
 const HERE = fileURLToPath(new URL('..', import.meta.url))
 const require = createRequire(import.meta.url)
@@ -18,22 +17,27 @@ const isNative = (file) => file.endsWith('.node')
 const description = (folder) => JSON.parse(readFileSync(join(folder, 'package.json'), 'utf8'))
 
 // Two packages that depend on different versions load two copies of the library into one process.
-onEach(SHARED, 'g1 two copies of the package exclude each other', async (t, url, name) => {
-  const copy = directory(t)
-  const files = ['lib', 'index.mjs', 'package.json', ...readdirSync(HERE).filter(isNative)]
-  for (const file of files) cpSync(join(HERE, file), join(copy, file), { recursive: true })
-  const other = await import(pathToFileURL(join(copy, 'index.mjs')))
-  assert.notEqual(other.Client, fencelock.Client)
-  const [one, two] = [await fencelock.connect(url), await other.connect(url)]
-  const lease = await one.lock(name).acquire()
-  assert.equal(await two.lock(name).tryAcquire(), null)
-  const next = two.lock(name).acquire()
-  await waitUntil(async () => (await one.inspect(name)).queue.length === 1)
-  await lease.release()
-  assert.ok((await next).token > lease.token)
-  assert.equal(await one.lock(name).tryAcquire(), null)
-  await Promise.all([one.close(), two.close()])
-})
+onEach(
+  SHARED,
+  'g1 two copies of the package exclude each other',
+  { skip: SLOW },
+  async (t, url, name) => {
+    const copy = directory(t)
+    const files = ['lib', 'index.mjs', 'package.json', ...readdirSync(HERE).filter(isNative)]
+    for (const file of files) cpSync(join(HERE, file), join(copy, file), { recursive: true })
+    const other = await import(pathToFileURL(join(copy, 'index.mjs')))
+    assert.notEqual(other.Client, fencelock.Client)
+    const [one, two] = [await fencelock.connect(url), await other.connect(url)]
+    const lease = await one.lock(name).acquire()
+    assert.equal(await two.lock(name).tryAcquire(), null)
+    const next = two.lock(name).acquire()
+    await waitUntil(async () => (await one.inspect(name)).queue.length === 1)
+    await lease.release()
+    assert.ok((await next).token > lease.token)
+    assert.equal(await one.lock(name).tryAcquire(), null)
+    await Promise.all([one.close(), two.close()])
+  },
+)
 
 test('all packages have the version of the library', () => {
   const { version } = description(HERE)
@@ -43,13 +47,23 @@ test('all packages have the version of the library', () => {
   assert.equal(description(join(HERE, '../wasm')).version, version)
 })
 
-test('an unsupported platform gets an error that lists the supported ones', () => {
-  const code = `Object.defineProperty(process, 'arch', { value: 's390x' }); require('./lib/index.js')`
+/** Loads the package in a process that claims to run on another platform. */
+function loadOn(platform, arch) {
+  const claimed = JSON.stringify({ platform: { value: platform }, arch: { value: arch } })
+  const code = `Object.defineProperties(process, ${claimed}); require('./lib/index.js')`
   const env = { ...process.env, FENCELOCK_NODE_MODULE: '' }
+  execFileSync(process.execPath, ['-e', code], { cwd: HERE, env, stdio: 'pipe' })
+}
+
+test('an unsupported platform gets an error that lists the supported ones', () => {
   assert.throws(
-    () => execFileSync(process.execPath, ['-e', code], { cwd: HERE, env, stdio: 'pipe' }),
+    () => loadOn('linux', 's390x'),
     /no binary for linux-s390x-gnu, only for darwin-arm64, .*linux-x64-musl, win32-x64/,
   )
+})
+
+test("a platform that wasn't built gets an error with the cure", () => {
+  assert.throws(() => loadOn('win32', 'x64'), /binary for win32-x64-msvc; run `npm run build`/)
 })
 
 test('import and require export the same objects', () => {
@@ -66,7 +80,7 @@ test('the lock files name no addresses', () => {
   }
 })
 
-test('the types are those of the code', { timeout: 300_000 }, () => {
+test('the types are those of the code', { skip: SLOW, timeout: 300_000 }, () => {
   const types = readFileSync(join(HERE, 'lib/index.d.ts'), 'utf8')
   const declared = [...types.matchAll(/^export (?:const|class|function) (\w+)/gm)].map(([, n]) => n)
   const { default: _, ...exported } = fencelock

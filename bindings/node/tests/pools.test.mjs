@@ -2,7 +2,6 @@
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
-import { test } from 'node:test'
 import {
   notEntered,
   onEachDatabase,
@@ -14,7 +13,7 @@ import {
   shop,
   unfenced,
 } from './databases.mjs'
-import { DATABASE_KINDS, Program, slow } from './support.mjs'
+import { DATABASE_KINDS, Program, SLOW, test } from './support.mjs'
 
 const ENDED = unfenced(/ended the fenced transaction/)
 
@@ -114,7 +113,9 @@ test('a body that releases its connection gets a warning', async (t) => {
 })
 
 for (const kind of ['mariadb', 'mysql']) {
-  slow(`g11: statements after a caught deadlock are not stored [${kind}]`, async (t) => {
+  test(`g11: statements after a caught deadlock are not stored [${kind}]`, {
+    skip: SLOW,
+  }, async (t) => {
     const found = await shop(t, kind)
     const { pool, lock, sold } = found
     await pool.query('CREATE TABLE ballast (id int PRIMARY KEY)')
@@ -136,7 +137,9 @@ for (const kind of ['mariadb', 'mysql']) {
     assert.equal(await sold(), 0)
   })
 
-  slow(`g11: a connection keeps its autocommit, but not an old snapshot [${kind}]`, async (t) => {
+  test(`g11: a connection keeps its autocommit, but not an old snapshot [${kind}]`, {
+    skip: SLOW,
+  }, async (t) => {
     const found = await shop(t, kind)
     await withOneConnection(found, async (pool) => {
       for (const autocommit of [1, 0]) {
@@ -150,7 +153,9 @@ for (const kind of ['mariadb', 'mysql']) {
     })
   })
 
-  slow(`g11: the level of the session can't hide a call's snapshot [${kind}]`, async (t) => {
+  test(`g11: the level of the session can't hide a call's snapshot [${kind}]`, {
+    skip: SLOW,
+  }, async (t) => {
     const found = await shop(t, kind)
     await withOneConnection(found, async (pool) => {
       await pool.query('SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED')

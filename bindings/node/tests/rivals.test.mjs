@@ -1,7 +1,6 @@
 // Tests of calls that begin in a body, and need one of its names.
 
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
 import { connect } from '../index.mjs'
 import {
   asOtherCaller,
@@ -15,7 +14,7 @@ import {
   SELL,
   shop,
 } from './databases.mjs'
-import { slow } from './support.mjs'
+import { SLOW, test } from './support.mjs'
 
 const CURES = { name: 'LockTimeoutError', message: /lease\.transaction.*set a timeout/ }
 /** A timeout that is never reached. With it, MySQL waits at the fence in slices too. */
@@ -88,7 +87,9 @@ test('an awaited call ends with its timeout or its signal', async (t) => {
   assert.equal(await sold(), 1)
 })
 
-slow('the limit of 5 s only applies to a call in a body that still runs', async (t) => {
+test('the limit of 5 s only applies to a call in a body that still runs', {
+  skip: SLOW,
+}, async (t) => {
   const { pool, client, lock } = await shop(t, 'postgresql')
   const lease = await client.lock('b').acquire()
   const patient = []

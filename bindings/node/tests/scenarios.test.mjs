@@ -1,9 +1,9 @@
 // The seven scenarios on the built-in pools. orms.test.mjs has the adapters.
 
-import { describe, test } from 'node:test'
+import { describe } from 'node:test'
 import { hookedPool, READ, rows, SELL, sqlDatabase } from './databases.mjs'
 import { runScenarios } from './scenarios.mjs'
-import { QUICK } from './support.mjs'
+import { SLOW, test } from './support.mjs'
 
 const SERVERS = { pg: ['PostgreSQL', 'PgBouncer'], mysql2: ['MariaDB', 'MySQL'] }
 
@@ -33,8 +33,8 @@ function poolShop(database) {
 describe('the scenarios', { concurrency: true }, () => {
   for (const [driver, servers] of Object.entries(SERVERS)) {
     for (const server of servers) {
-      if (QUICK && server !== 'PostgreSQL') continue
-      test(`${driver} [${server}]`, { timeout: 300_000, concurrency: 1 }, async (t) => {
+      const skip = server !== 'PostgreSQL' && SLOW
+      test(`${driver} [${server}]`, { skip, timeout: 300_000, concurrency: 1 }, async (t) => {
         const database = await sqlDatabase(server)
         t.after(database.drop)
         await runScenarios(t, poolShop(database))

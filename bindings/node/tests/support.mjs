@@ -9,31 +9,60 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
-import { test } from 'node:test'
+import { test as nodeTest } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { Redis } from 'ioredis'
+import native from '../lib/native.js'
 
 /** Milliseconds after which an immediate event counts as missing. */
 export const HANG_TIMEOUT = 20_000
 /** Milliseconds by which a busy machine may be late. A request to a silent server takes longer. */
 export const MAX_LATENESS = 1900
 
+/** The tier that make has chosen. A plain `npm test` has none, and runs the quick tests. */
+const TIER = process.env.FENCELOCK_TEST_TIER
 /** True if only the quick tier runs. Its tests must pass even if a process stalls for seconds. */
-export const QUICK = process.env.FENCELOCK_TEST_TIER === 'quick'
-/** Declares a test that the quick tier leaves out. `run.sh` lists the slow files. */
-export const slow = QUICK ? () => {} : test
+export const QUICK = !TIER || TIER === 'quick'
+/** Marks a slow test, as in `test(name, { skip: SLOW }, run)`. */
+export const SLOW = QUICK && 'slow: run `make test-node`'
 
 const PACKAGE = new URL('../index.mjs', import.meta.url)
 
+/** A test needs a server or a build that this run doesn't have. */
+class MissingPrerequisite extends Error {
+  constructor(what) {
+    super(`needs ${what}: run \`make test-node\``)
+  }
+}
+
+/** Declares a test, like Node's `test`. A missing prerequisite skips it, or fails it under make. */
+export function test(name, ...rest) {
+  const [run, options] = rest.reverse()
+  nodeTest(name, options, async (t) => {
+    try {
+      await run(t)
+    } catch (error) {
+      if (TIER || !(error instanceof MissingPrerequisite)) throw error
+      t.skip(error.message)
+    }
+  })
+}
+
+function requiredVariable(name) {
+  if (!process.env[name]) throw new MissingPrerequisite(name)
+  return process.env[name]
+}
+
+/** Returns the native module, with the functions of src/test_hooks.rs. */
+export function testHooks() {
+  if (!native.panicForTest) throw new MissingPrerequisite('a debug build')
+  return native
+}
+
 /** Returns the URL of a backend's shared server. */
 export function serverUrl(backend) {
-  const variable = `FENCELOCK_TEST_${backend.toUpperCase()}_URL`
-  const url = process.env[variable]
-  // The test fails instead of being skipped, because a run without servers must not look
-  // successful.
-  assert.ok(url, `${variable} is not set: run the tests with "testkit run"`)
-  return url
+  return requiredVariable(`FENCELOCK_TEST_${backend.toUpperCase()}_URL`)
 }
 
 /** Returns the URL of a backend. The backend is empty if that costs nothing. */
@@ -49,14 +78,13 @@ export function backendUrl(t, backend) {
 /** The backends that several processes can share. */
 export const SHARED = QUICK ? ['redis'] : ['file', 'redis', 'mongodb', 'zookeeper']
 export const BACKENDS = ['memory', ...SHARED]
-/** The backends of a slow test. The quick tier has none. */
-export const SLOW = QUICK ? [] : BACKENDS
 export const DATABASE_KINDS = QUICK ? ['postgresql'] : ['postgresql', 'mariadb', 'mysql']
 
 /** Declares one test for each backend. `run` gets the context, the URL, and a unique name. */
-export function onEach(backends, name, run) {
+export function onEach(backends, name, ...rest) {
+  const [run, options] = rest.reverse()
   for (const backend of backends) {
-    test(`${name} [${backend}]`, { timeout: 120_000 }, (t) =>
+    test(`${name} [${backend}]`, { timeout: 120_000, ...options }, (t) =>
       run(t, backendUrl(t, backend), uniqueName()),
     )
   }
@@ -175,7 +203,7 @@ export function stop(process) {
 /** Starts a Redis server for one test, which may freeze and flush it. */
 export async function ownRedis(t) {
   const stdio = ['pipe', 'pipe', 'inherit']
-  const testkit = spawn(process.env.FENCELOCK_TEST_KIT, ['serve', 'redis'], { stdio })
+  const testkit = spawn(requiredVariable('FENCELOCK_TEST_KIT'), ['serve', 'redis'], { stdio })
   const replies = createInterface({ input: testkit.stdout })[Symbol.asyncIterator]()
   const { value: url } = await replies.next()
   assert.ok(url, 'testkit could not start Redis')

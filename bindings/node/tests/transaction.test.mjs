@@ -2,7 +2,6 @@
 // commit.
 
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import callbacks from 'mysql2'
 import pg from 'pg'
@@ -18,7 +17,7 @@ import {
   SELL,
   shop,
 } from './databases.mjs'
-import { serverUrl, slow, waitUntil } from './support.mjs'
+import { SLOW, serverUrl, test, waitUntil } from './support.mjs'
 
 /** Checks that the lock is free at once. */
 async function assertReleased(lock) {
@@ -234,7 +233,7 @@ test('an abort has no effect once the body has begun', async (t) => {
   assert.equal(await sold(), 1)
 })
 
-slow('g11: a replica is rejected', async (t) => {
+test('g11: a replica is rejected', { skip: SLOW }, async (t) => {
   const { lock, url } = await shop(t, 'postgresql')
   const replica = new URL(serverUrl('postgresql_replica'))
   replica.pathname = new URL(url).pathname
@@ -244,7 +243,9 @@ slow('g11: a replica is rejected', async (t) => {
   await pool.end()
 })
 
-slow('a callback pool works too, and other objects are rejected before the acquire', async (t) => {
+test('a callback pool works too, and other objects are rejected before the acquire', {
+  skip: SLOW,
+}, async (t) => {
   const { lock, sold, url } = await shop(t, 'mariadb')
   const pool = callbacks.createPool(url)
   await lock.transaction(pool, (connection) => connection.query(SELL))

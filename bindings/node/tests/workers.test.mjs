@@ -2,11 +2,19 @@
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
-import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Worker } from 'node:worker_threads'
 import { connect } from '../index.mjs'
-import { BACKENDS, HANG_TIMEOUT, onEach, Program, uniqueName, waitUntil } from './support.mjs'
+import {
+  BACKENDS,
+  HANG_TIMEOUT,
+  onEach,
+  Program,
+  SLOW,
+  test,
+  uniqueName,
+  waitUntil,
+} from './support.mjs'
 
 const PACKAGE = new URL('../index.mjs', import.meta.url)
 
@@ -36,9 +44,13 @@ const isFree = (client, name) => async () => {
   return state === 'free' && queue.length === 0
 }
 
-onEach(BACKENDS, 'g1 workers and the main thread exclude each other', async (t, url, name) => {
-  const counter = new Int32Array(new SharedArrayBuffer(8))
-  const code = `
+onEach(
+  BACKENDS,
+  'g1 workers and the main thread exclude each other',
+  { skip: SLOW },
+  async (t, url, name) => {
+    const counter = new Int32Array(new SharedArrayBuffer(8))
+    const code = `
 const counter = workerData[2]
 const client = await fencelock.connect(url)
 const lock = client.lock(name)
@@ -51,41 +63,51 @@ for (let round = 0; round < 25; round += 1) {
 }
 say('done')
 `
-  const workers = [1, 2, 3].map(() => start(t, code, url, name, counter))
-  await Promise.all(workers.map(nextMessage))
-  assert.equal(counter[0], 75)
-  // The clients of a worker don't keep it alive.
-  await Promise.all(workers.map((worker) => worker.threadId === -1 || once(worker, 'exit')))
-  const client = await connect(url)
-  assert.ok(await isFree(client, name)())
-  await client.close()
-})
+    const workers = [1, 2, 3].map(() => start(t, code, url, name, counter))
+    await Promise.all(workers.map(nextMessage))
+    assert.equal(counter[0], 75)
+    // The clients of a worker don't keep it alive.
+    await Promise.all(workers.map((worker) => worker.threadId === -1 || once(worker, 'exit')))
+    const client = await connect(url)
+    assert.ok(await isFree(client, name)())
+    await client.close()
+  },
+)
 
-onEach(BACKENDS, 'g7 the end of a worker releases its leases', async (t, url, name) => {
-  const client = await connect(url)
-  const ends = {
-    'it just ends': 'parentPort.unref()',
-    'process.exit': 'setImmediate(() => process.exit())',
-    'an error': 'setImmediate(() => { throw new Error("mine") })',
-  }
-  for (const [what, end] of Object.entries(ends)) {
-    const code = `
+onEach(
+  BACKENDS,
+  'g7 the end of a worker releases its leases',
+  { skip: SLOW },
+  async (t, url, name) => {
+    const client = await connect(url)
+    const ends = {
+      'it just ends': 'parentPort.unref()',
+      'process.exit': 'setImmediate(() => process.exit())',
+      'an error': 'setImmediate(() => { throw new Error("mine") })',
+    }
+    for (const [what, end] of Object.entries(ends)) {
+      const code = `
 const client = await fencelock.connect(url)
 globalThis.lease = await client.lock(name, { ttl: 60_000 }).acquire()
 say('held')
 ${end}
 `
-    const worker = start(t, code, url, name)
-    worker.on('error', () => {})
-    assert.equal(await nextMessage(worker), 'held', what)
-    await waitUntil(isFree(client, name))
-  }
-  await client.close()
-})
+      const worker = start(t, code, url, name)
+      worker.on('error', () => {})
+      assert.equal(await nextMessage(worker), 'held', what)
+      await waitUntil(isFree(client, name))
+    }
+    await client.close()
+  },
+)
 
-onEach(BACKENDS, 'g7 a terminated worker leaves nothing behind', async (t, url, name) => {
-  const client = await connect(url)
-  const code = `
+onEach(
+  BACKENDS,
+  'g7 a terminated worker leaves nothing behind',
+  { skip: SLOW },
+  async (t, url, name) => {
+    const client = await connect(url)
+    const code = `
 const client = await fencelock.connect(url)
 const work = async (n) => {
   for (;;) await client.lock(name + '/' + n % 3, { ttl: 60_000 }).using(() => {})
@@ -93,17 +115,21 @@ const work = async (n) => {
 for (let n = 0; n < 10; n += 1) work(n)
 say('working')
 `
-  for (let round = 0; round < 10; round += 1) {
-    const worker = start(t, code, url, name)
-    await nextMessage(worker)
-    await sleep(Math.random() * 20)
-    await worker.terminate()
-  }
-  for (let n = 0; n < 3; n += 1) await waitUntil(isFree(client, `${name}/${n}`))
-  await client.close()
-})
+    for (let round = 0; round < 10; round += 1) {
+      const worker = start(t, code, url, name)
+      await nextMessage(worker)
+      await sleep(Math.random() * 20)
+      await worker.terminate()
+    }
+    for (let n = 0; n < 3; n += 1) await waitUntil(isFree(client, `${name}/${n}`))
+    await client.close()
+  },
+)
 
-test('g7 20 workers close their clients during calls', { timeout: 60_000 }, async (t) => {
+test('g7 20 workers close their clients during calls', {
+  skip: SLOW,
+  timeout: 60_000,
+}, async (t) => {
   const [url, name] = [`memory:${uniqueName().replace('/', '-')}`, 'a']
   const code = `
 const client = await fencelock.connect(url)
@@ -122,7 +148,7 @@ say(wrong.length)
   await client.close()
 })
 
-test('g7 the exit of a process with busy workers is quick and quiet', async (t) => {
+test('g7 the exit of a process with busy workers is quick and quiet', { skip: SLOW }, async (t) => {
   const code = `
 import { Worker } from 'node:worker_threads'
 const url = '${PACKAGE}'

@@ -14,7 +14,7 @@ from conftest import ROOT, one
 ELF = b"\x7fELF"
 BINARIES = [
     "*-abi3-*.whl",
-    "fencelock-linux-*.tgz",
+    "fencelock-[0-9]*.tgz",
     "fencelock-[0-9].[0-9].[0-9].jar",
     "fencelock-kotlin-[0-9].[0-9].[0-9].jar",
     "fencelock-c-*.tar.gz",
@@ -69,18 +69,20 @@ def test_wheel_has_the_types_and_needs_no_other_package(dist: Path) -> None:
     assert not [name for name in contents if "test" in name]
     (metadata,) = [text.decode() for name, text in contents.items() if name.endswith("/METADATA")]
     assert "License-Expression: Apache-2.0" in metadata
-    assert "Requires-Dist" not in metadata
+    for requirement in re.findall(r"Requires-Dist: .*", metadata):
+        assert requirement.endswith("extra == 'test'")
 
 
-def test_npm_packages_have_only_what_they_run(dist: Path) -> None:
-    modules = r"lib/(fence/)?\w+\.(js|d\.ts)|index\.(mjs|d\.mts)|[\w.-]+\.node"
+def test_npm_package_has_only_what_it_runs(dist: Path) -> None:
+    modules = r"lib/(fence/)?\w+\.(js|d\.ts)|index\.(mjs|d\.mts)|fencelock\.[\w-]+\.node"
     about = r"package\.json|LICENSE|README\.md|THIRD-PARTY\.toml"
-    for package in ("fencelock-[0-9]*.tgz", "fencelock-linux-*.tgz"):
-        for name in files(one(dist, package)):
-            assert re.fullmatch(rf"package/({modules}|{about})", name)
+    for name, content in files(one(dist, "fencelock-[0-9]*.tgz")).items():
+        assert re.fullmatch(rf"package/({modules}|{about})", name)
+        is_debug_build = name.endswith(".node") and dist.name != "packages"
+        assert is_debug_build or b"ForTest" not in content, f"{name} has a test hook"
 
 
-@pytest.mark.parametrize("pattern", [*BINARIES, "fencelock-[0-9].[0-9].[0-9].tgz"])
+@pytest.mark.parametrize("pattern", BINARIES)
 def test_licence_is_inside(dist: Path, pattern: str) -> None:
     licence = (ROOT / "LICENSE").read_bytes()
     assert licence in files(one(dist, pattern)).values()

@@ -5,7 +5,9 @@ import re
 import shutil
 import sys
 import tarfile
+import threading
 from collections.abc import Iterator
+from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
 import pages
@@ -59,10 +61,8 @@ def test_sdist(dist: Path, workdir: Path, monkeypatch: pytest.MonkeyPatch) -> No
 def npm_package(dist: Path, workdir: Path) -> Path:
     """Installs the package with npm and returns its folder."""
     (workdir / "package.json").write_text("{}")
-    # The main package names one package for each platform. npm takes this one from the command
-    # line.
-    both = [one(dist, "fencelock-[0-9]*.tgz"), one(dist, "fencelock-linux-*.tgz")]
-    programs.run(workdir, "npm", "install", "--offline", "--no-audit", "--no-fund", *both)
+    package = one(dist, "fencelock-[0-9]*.tgz")
+    programs.run(workdir, "npm", "install", "--offline", "--no-audit", "--no-fund", package)
     return workdir / "node_modules" / "fencelock"
 
 
@@ -71,6 +71,31 @@ def test_npm_package(npm_package: Path, workdir: Path, monkeypatch: pytest.Monke
     quick_start("js", "bindings/node/README.md", workdir)
     both = "import('fencelock').then((a) => console.log(a.Lock === require('fencelock').Lock))"
     assert programs.run(workdir, "node", "-e", both) == "true\n"
+
+
+def test_npm_ci_needs_nothing_from_the_registry(dist: Path, workdir: Path) -> None:
+    """A stranger could register any unpublished name that npm asks for."""
+    requests = []
+
+    class EmptyRegistry(BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            requests.append(self.path)
+            self.send_error(404)
+
+    (workdir / "package.json").write_text("{}")
+    package = shutil.copy(one(dist, "fencelock-[0-9]*.tgz"), workdir)
+    with HTTPServer(("127.0.0.1", 0), EmptyRegistry) as registry:
+        threading.Thread(target=registry.serve_forever).start()
+        url = f"http://127.0.0.1:{registry.server_port}"
+        npm = ["npm", "--registry", url, "--no-audit", "--no-fund", "--no-update-notifier"]
+        try:
+            programs.run(workdir, *npm, "install", package)
+            programs.run(workdir, *npm, "ci")
+        finally:
+            registry.shutdown()
+    # npm may look up the optional peer dependency.
+    assert set(requests) <= {"/@opentelemetry%2fapi"}
+    programs.run(workdir, "node", "-e", "require('fencelock')")
 
 
 # The settings from the page of the binding.
