@@ -116,7 +116,9 @@ class Buyer {
             case "two transactions" -> inTwo(lock, product);
             case "spring" -> spring.buy(product, connection -> inOne(connection, product));
             case "spring group commit in threads" -> group.buy(product);
-            case "unfair in threads" -> lock.inTransaction(shop, connection -> sellMany(connection, product, 1).get(0));
+            case "unfair in threads" ->
+                lock.inTransaction(
+                        shop, connection -> sellMany(connection, product, 1).get(0));
             case "redisson" -> underRedisson(redisson.getLock(product), product);
             default -> throw new AssertionError("no such way: " + way);
         };
@@ -126,12 +128,10 @@ class Buyer {
         try (RustLock held = lock.acquire()) {
             int stock = held.inTransaction(shop, connection -> read(connection, product));
             at("read");
-            return held.inTransaction(
-                    shop,
-                    connection -> {
-                        sell(connection, product, stock);
-                        return stock;
-                    });
+            return held.inTransaction(shop, connection -> {
+                sell(connection, product, stock);
+                return stock;
+            });
         }
     }
 
@@ -204,16 +204,13 @@ class Buyer {
     }
 
     private DataSource pausing(DataSource pool) {
-        return (DataSource)
-                Proxy.newProxyInstance(
-                        Buyer.class.getClassLoader(),
-                        new Class<?>[] {DataSource.class},
-                        (proxy, method, arguments) -> {
-                            if (method.getName().equals("getConnection")) {
-                                at("locked");
-                            }
-                            return method.invoke(pool, arguments);
-                        });
+        return (DataSource) Proxy.newProxyInstance(
+                Buyer.class.getClassLoader(), new Class<?>[] {DataSource.class}, (proxy, method, arguments) -> {
+                    if (method.getName().equals("getConnection")) {
+                        at("locked");
+                    }
+                    return method.invoke(pool, arguments);
+                });
     }
 
     private static String jdbcUrl(String url) {

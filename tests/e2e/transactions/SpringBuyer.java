@@ -34,14 +34,13 @@ class SpringBuyer {
     }
 
     static SpringBuyer start(String locks, String jdbcUrl, Duration ttl) throws SQLException {
-        var context =
-                SpringApplication.run(
-                        SpringBuyer.class,
-                        "--fencelock.url=" + locks,
-                        "--fencelock.ttl=" + ttl,
-                        "--spring.datasource.url=" + jdbcUrl,
-                        "--spring.datasource.hikari.maximum-pool-size=1",
-                        "--spring.main.banner-mode=off");
+        var context = SpringApplication.run(
+                SpringBuyer.class,
+                "--fencelock.url=" + locks,
+                "--fencelock.ttl=" + ttl,
+                "--spring.datasource.url=" + jdbcUrl,
+                "--spring.datasource.hikari.maximum-pool-size=1",
+                "--spring.main.banner-mode=off");
         context.getBean(DataSource.class).getConnection().close(); // starts the pool before any lock is held
         return context.getBean(SpringBuyer.class);
     }

@@ -13,7 +13,8 @@ class Program {
         if (arguments[0].equals("cases")) {
             ConformanceTest.directory = Files.createTempDirectory("cases");
             ExecutorService threads = Executors.newFixedThreadPool(4);
-            ConformanceTest.JSON.readTree(new File("cases.json"))
+            ConformanceTest.JSON
+                    .readTree(new File("cases.json"))
                     .forEach(testCase -> threads.execute(() -> run(testCase)));
             threads.shutdown();
             return;
@@ -46,6 +47,7 @@ class Program {
             error = difference + ": " + difference.getCause();
         }
         String name = testCase.get("name").asText();
-        System.out.println(ConformanceTest.JSON.createObjectNode().put("name", name).put("error", error));
+        System.out.println(
+                ConformanceTest.JSON.createObjectNode().put("name", name).put("error", error));
     }
 }

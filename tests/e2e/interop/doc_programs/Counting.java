@@ -23,12 +23,11 @@ final class Counting {
         value = 0;
         List<Thread> threads = new ArrayList<>();
         for (Runnable once : List.of(one, other, one, other)) {
-            Runnable rounds =
-                    () -> {
-                        for (int left = ROUNDS; left > 0; left--) {
-                            once.run();
-                        }
-                    };
+            Runnable rounds = () -> {
+                for (int left = ROUNDS; left > 0; left--) {
+                    once.run();
+                }
+            };
             threads.add(new Thread(rounds));
         }
         threads.forEach(Thread::start);

@@ -10,32 +10,28 @@ final class CuratorPage {
     private CuratorPage() {}
 
     public static void main(String[] arguments) throws InterruptedException {
-        CuratorFramework curator =
-                CuratorFrameworkFactory.newClient(
-                        arguments[0], new ExponentialBackoffRetry(100, 3));
+        CuratorFramework curator = CuratorFrameworkFactory.newClient(arguments[0], new ExponentialBackoffRetry(100, 3));
         curator.start();
         InterProcessMutex old = new InterProcessMutex(curator, arguments[1] + "/product-123");
         String url = "zookeeper://" + arguments[0] + "/?fl.root=" + arguments[1];
         NamedLock lock = Fencelock.connect(url).lock("product-123");
-        Runnable before =
-                () -> {
-                    try {
-                        old.acquire();
-                        Counting.increment();
-                        old.release();
-                    } catch (Exception e) {
-                        throw new IllegalStateException(e);
-                    }
-                };
-        Runnable after =
-                () -> {
-                    lock.lock();
-                    try {
-                        Counting.increment();
-                    } finally {
-                        lock.unlock();
-                    }
-                };
+        Runnable before = () -> {
+            try {
+                old.acquire();
+                Counting.increment();
+                old.release();
+            } catch (Exception e) {
+                throw new IllegalStateException(e);
+            }
+        };
+        Runnable after = () -> {
+            lock.lock();
+            try {
+                Counting.increment();
+            } finally {
+                lock.unlock();
+            }
+        };
         System.out.println("lost: " + Counting.lost(before, after));
         System.exit(0); // Curator's client is still open
     }

@@ -38,22 +38,20 @@ final class RedissonAndHazelcastPages {
 
     private static void replace(String name, Lock old, Fencelock client) throws Exception {
         NamedLock lock = client.lock(name + UUID.randomUUID());
-        Runnable release0 =
-                () -> {
-                    old.lock();
-                    try {
-                        Counting.increment();
-                    } finally {
-                        old.unlock();
-                    }
-                };
+        Runnable release0 = () -> {
+            old.lock();
+            try {
+                Counting.increment();
+            } finally {
+                old.unlock();
+            }
+        };
         Runnable release1 = () -> page.Release1.locked(old, lock, RedissonAndHazelcastPages::increment);
-        Runnable release2 =
-                () -> {
-                    try (RustLock held = lock.acquire()) {
-                        increment(held.token());
-                    }
-                };
+        Runnable release2 = () -> {
+            try (RustLock held = lock.acquire()) {
+                increment(held.token());
+            }
+        };
         System.out.println(name + ", 0 next to 1 loses " + Counting.lost(release0, release1));
         System.out.println(name + ", 1 next to 2 loses " + Counting.lost(release1, release2));
         boolean overlap = Counting.lost(release0, release2) > 0;

@@ -25,19 +25,17 @@ final class ShedLockPage {
         source.setUrl("jdbc:h2:mem:shop;DB_CLOSE_DELAY=-1");
         try (var connection = source.getConnection();
                 var statement = connection.createStatement()) {
-            statement.execute(
-                    "CREATE TABLE shedlock(name VARCHAR(64) PRIMARY KEY, lock_until TIMESTAMP,"
-                            + " locked_at TIMESTAMP, locked_by VARCHAR(255))");
+            statement.execute("CREATE TABLE shedlock(name VARCHAR(64) PRIMARY KEY, lock_until TIMESTAMP,"
+                    + " locked_at TIMESTAMP, locked_by VARCHAR(255))");
         }
         var shedlock = new DefaultLockingTaskExecutor(new JdbcLockProvider(source));
         Fencelock client = Fencelock.connect(arguments[0]);
         NamedLock lock = client.lock("nightly-" + arguments[1]);
         Consumer<Runnable> release2 = task -> new page.Nightly(lock, task).nightly();
-        List<Consumer<Runnable>> releases =
-                List.of(
-                        task -> shedlock.executeWithLock(task, once()),
-                        task -> shedlock.executeWithLock((Runnable) () -> release2.accept(task), once()),
-                        release2);
+        List<Consumer<Runnable>> releases = List.of(
+                task -> shedlock.executeWithLock(task, once()),
+                task -> shedlock.executeWithLock((Runnable) () -> release2.accept(task), once()),
+                release2);
         for (int holder = 0; holder < 3; holder++) {
             for (int other = 0; other < 3; other++) {
                 boolean excluded = excludes(releases.get(holder), releases.get(other));
@@ -54,19 +52,14 @@ final class ShedLockPage {
     }
 
     /** Returns true if {@code other} skips its task while the holder runs, and only then. */
-    private static boolean excludes(Consumer<Runnable> holder, Consumer<Runnable> other)
-            throws InterruptedException {
+    private static boolean excludes(Consumer<Runnable> holder, Consumer<Runnable> other) throws InterruptedException {
         Thread.sleep(5); // so that `lockAtLeastFor` of the last task is over
         CountDownLatch runs = new CountDownLatch(1);
         CountDownLatch end = new CountDownLatch(1);
-        Thread thread =
-                new Thread(
-                        () ->
-                                holder.accept(
-                                        () -> {
-                                            runs.countDown();
-                                            await(end);
-                                        }));
+        Thread thread = new Thread(() -> holder.accept(() -> {
+            runs.countDown();
+            await(end);
+        }));
         thread.start();
         runs.await();
         AtomicBoolean meanwhile = new AtomicBoolean();
@@ -90,15 +83,15 @@ final class ShedLockPage {
             NamedLock ours = client.lock(name);
             client.inspect(name); // loads and connects everything before the clock runs
             Duration atMost = Duration.ofMillis(1_500);
-            SimpleLock old =
-                    new JedisLockProvider(pool)
-                            .lock(new LockConfiguration(Instant.now(), name, atMost, Duration.ZERO))
-                            .orElseThrow();
+            SimpleLock old = new JedisLockProvider(pool)
+                    .lock(new LockConfiguration(Instant.now(), name, atMost, Duration.ZERO))
+                    .orElseThrow();
             System.out.println("the same key: " + !ours.tryLock());
             // The old holder takes longer than it said.
             System.out.println("ours: " + ours.tryLock(60, TimeUnit.SECONDS));
             old.unlock();
-            System.out.println("its unlock deletes ours: " + client.inspect(name).state());
+            System.out.println(
+                    "its unlock deletes ours: " + client.inspect(name).state());
         }
     }
 

@@ -48,13 +48,12 @@ public class OnJava8 {
 
     private static void collectWarnings() {
         LOGGER.setUseParentHandlers(false);
-        LOGGER.addHandler(
-                new StreamHandler() {
-                    @Override
-                    public void publish(LogRecord record) {
-                        WARNINGS.add(record.getMessage());
-                    }
-                });
+        LOGGER.addHandler(new StreamHandler() {
+            @Override
+            public void publish(LogRecord record) {
+                WARNINGS.add(record.getMessage());
+            }
+        });
     }
 
     private static void awaitWarning(String part) throws InterruptedException {
@@ -105,8 +104,7 @@ public class OnJava8 {
         try (Connection plain = database.getConnection()) {
             plain.createStatement().execute(createTable);
             plain.createStatement().execute("CREATE TABLE sale (units integer)");
-            lock.runInTransaction(
-                    database, fenced -> fenced.createStatement().execute("INSERT INTO sale VALUES (7)"));
+            lock.runInTransaction(database, fenced -> fenced.createStatement().execute("INSERT INTO sale VALUES (7)"));
             ResultSet row = plain.createStatement().executeQuery("SELECT units FROM sale");
             System.out.println("committed: " + (row.next() ? row.getInt(1) : 0));
         }
@@ -122,7 +120,8 @@ public class OnJava8 {
         client.lock("orders/1").lock();
         MeterRegistry registry = new SimpleMeterRegistry();
         new FencelockMetrics(client).bindTo(registry);
-        double leases = registry.get("fencelock.leases").tag("group", "orders").gauge().value();
+        double leases =
+                registry.get("fencelock.leases").tag("group", "orders").gauge().value();
         System.out.println("leases: " + leases);
     }
 }

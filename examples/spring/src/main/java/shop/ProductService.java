@@ -28,8 +28,12 @@ public class ProductService {
             return Optional.empty();
         }
         String order = UUID.randomUUID().toString();
-        shop.sql("UPDATE product SET stock = ? WHERE id = ?").params(left - 1, id).update();
-        shop.sql("INSERT INTO orders (id, product) VALUES (?, ?)").params(order, id).update();
+        shop.sql("UPDATE product SET stock = ? WHERE id = ?")
+                .params(left - 1, id)
+                .update();
+        shop.sql("INSERT INTO orders (id, product) VALUES (?, ?)")
+                .params(order, id)
+                .update();
         return Optional.of(order);
     }
 
@@ -43,6 +47,9 @@ public class ProductService {
         shop.sql("INSERT INTO product (id, stock) VALUES (?, ?) ON CONFLICT (id) DO NOTHING")
                 .params(id, total)
                 .update();
-        return shop.sql("SELECT stock FROM product WHERE id = ?").param(id).query(Integer.class).single();
+        return shop.sql("SELECT stock FROM product WHERE id = ?")
+                .param(id)
+                .query(Integer.class)
+                .single();
     }
 }

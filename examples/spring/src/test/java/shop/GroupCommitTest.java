@@ -43,14 +43,13 @@ class GroupCommitTest {
 
     @BeforeEach
     void start(@TempDir Path folder) {
-        shop =
-                SpringApplication.run(
-                        ShopApplication.class,
-                        "--spring.main.web-application-type=none",
-                        "--logging.level.root=warn",
-                        "--fencelock.url=memory:",
-                        "--fencelock.timeout=100s",
-                        "--spring.datasource.url=jdbc:sqlite:" + folder.resolve("shop.db") + "?busy_timeout=100000");
+        shop = SpringApplication.run(
+                ShopApplication.class,
+                "--spring.main.web-application-type=none",
+                "--logging.level.root=warn",
+                "--fencelock.url=memory:",
+                "--fencelock.timeout=100s",
+                "--spring.datasource.url=jdbc:sqlite:" + folder.resolve("shop.db") + "?busy_timeout=100000");
         sales = new GroupCommit<>(shop.getBean(Locks.class), NAME, this::sell);
     }
 
@@ -63,11 +62,10 @@ class GroupCommitTest {
     void waitingBuyersShareATransactionAndOnlyHearAfterItsCommit() throws Exception {
         CompletableFuture<Void> reached = new CompletableFuture<>();
         CompletableFuture<Void> proceed = new CompletableFuture<>();
-        beforeCommit(
-                () -> {
-                    reached.complete(null);
-                    proceed.join();
-                });
+        beforeCommit(() -> {
+            reached.complete(null);
+            proceed.join();
+        });
         List<Buyer> buyers = twoBuyersInOneBatch();
         reached.get();
         Buyer late = waitingBuyer("c");
@@ -84,17 +82,15 @@ class GroupCommitTest {
 
     @Test
     void aFailedBatchFailsEachBuyerAndTheNextBatchWorks() throws Exception {
-        afterWrites =
-                results -> {
-                    throw new StackOverflowError();
-                };
+        afterWrites = results -> {
+            throw new StackOverflowError();
+        };
         assertEachFails(twoBuyersInOneBatch(), StackOverflowError.class);
         afterWrites = results -> results.subList(0, 1);
         assertEachFails(twoBuyersInOneBatch(), IllegalStateException.class);
-        beforeCommit(
-                () -> {
-                    throw new ArithmeticException();
-                });
+        beforeCommit(() -> {
+            throw new ArithmeticException();
+        });
         assertEachFails(twoBuyersInOneBatch(), ArithmeticException.class);
 
         afterWrites = UnaryOperator.identity();
@@ -145,18 +141,16 @@ class GroupCommitTest {
     }
 
     private void beforeCommit(Runnable action) {
-        TransactionSynchronization callback =
-                new TransactionSynchronization() {
-                    @Override
-                    public void beforeCommit(boolean isReadOnly) {
-                        action.run();
-                    }
-                };
-        afterWrites =
-                results -> {
-                    TransactionSynchronizationManager.registerSynchronization(callback);
-                    return results;
-                };
+        TransactionSynchronization callback = new TransactionSynchronization() {
+            @Override
+            public void beforeCommit(boolean isReadOnly) {
+                action.run();
+            }
+        };
+        afterWrites = results -> {
+            TransactionSynchronizationManager.registerSynchronization(callback);
+            return results;
+        };
     }
 
     private List<Buyer> twoBuyersInOneBatch() throws InterruptedException {
@@ -178,7 +172,8 @@ class GroupCommitTest {
 
     private static void assertEachFails(List<Buyer> buyers, Class<? extends Throwable> kind) {
         for (Buyer buyer : buyers) {
-            Throwable thrown = assertThrows(ExecutionException.class, buyer.reply::get).getCause();
+            Throwable thrown =
+                    assertThrows(ExecutionException.class, buyer.reply::get).getCause();
             assertInstanceOf(kind, thrown.getCause());
         }
     }

@@ -61,8 +61,7 @@ public final class Driver {
             case "curator" -> {
                 String host = URI.create(url).getAuthority();
                 CuratorFramework client =
-                        CuratorFrameworkFactory.newClient(
-                                host, TTL_MS, 15_000, new ExponentialBackoffRetry(1000, 3));
+                        CuratorFrameworkFactory.newClient(host, TTL_MS, 15_000, new ExponentialBackoffRetry(1000, 3));
                 client.start();
                 InterProcessMutex lock = new InterProcessMutex(client, "/bench/curator");
                 return new Lock(lock::acquire, lock::release);

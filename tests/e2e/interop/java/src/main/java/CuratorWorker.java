@@ -28,12 +28,11 @@ final class CuratorWorker {
     }
 
     public static void main(String[] args) throws Exception {
-        var client =
-                CuratorFrameworkFactory.builder()
-                        .connectString(args[0])
-                        .sessionTimeoutMs(TTL_MS)
-                        .retryPolicy(new ExponentialBackoffRetry(1_000, 3))
-                        .build();
+        var client = CuratorFrameworkFactory.builder()
+                .connectString(args[0])
+                .sessionTimeoutMs(TTL_MS)
+                .retryPolicy(new ExponentialBackoffRetry(1_000, 3))
+                .build();
         client.start();
         client.blockUntilConnected();
         new CuratorWorker(client).run();

@@ -133,14 +133,13 @@ final class Call {
      * Completes the users' futures. Their callbacks may block or take long, and would delay all
      * other results on the thread that fetches them.
      */
-    private static final ThreadPoolExecutor CALLBACK_POOL =
-            new ThreadPoolExecutor(
-                    0,
-                    Integer.MAX_VALUE,
-                    10,
-                    TimeUnit.SECONDS,
-                    new SynchronousQueue<>(),
-                    work -> Daemons.create(work, "fencelock-callback"));
+    private static final ThreadPoolExecutor CALLBACK_POOL = new ThreadPoolExecutor(
+            0,
+            Integer.MAX_VALUE,
+            10,
+            TimeUnit.SECONDS,
+            new SynchronousQueue<>(),
+            work -> Daemons.create(work, "fencelock-callback"));
 
     static {
         // Idle threads of this pool need this class. If its initialization ran out of memory, Java
@@ -231,8 +230,7 @@ final class Call {
      * Makes the call in the background. If the future is cancelled or reaches a timeout of its own,
      * the call is cancelled. If the call returns a value anyway, {@code discard} gets the value.
      */
-    static <T> CompletableFuture<T> async(
-            Start start, Function<Reply, T> decode, Consumer<T> discard) {
+    static <T> CompletableFuture<T> async(Start start, Function<Reply, T> decode, Consumer<T> discard) {
         AsyncCall<T> call = new AsyncCall<>(decode, discard);
         if (call.begin(start, 0)) {
             call.run();

@@ -11,8 +11,7 @@ import java.util.TreeMap;
  * on) applies unless you set it here.
  */
 public final class ClientOptions {
-    private static final ClientOptions DEFAULTS =
-            new ClientOptions(null, null, Collections.emptyMap());
+    private static final ClientOptions DEFAULTS = new ClientOptions(null, null, Collections.emptyMap());
 
     final Duration connectTimeout;
     final Duration requestTimeout;
@@ -20,8 +19,7 @@ public final class ClientOptions {
     /** The other options, by their names in URLs. */
     final Map<String, String> textOptions;
 
-    private ClientOptions(
-            Duration connectTimeout, Duration requestTimeout, Map<String, String> textOptions) {
+    private ClientOptions(Duration connectTimeout, Duration requestTimeout, Map<String, String> textOptions) {
         this.connectTimeout = connectTimeout;
         this.requestTimeout = requestTimeout;
         this.textOptions = textOptions;

@@ -28,8 +28,7 @@ final class Daemons {
     private static Thread withoutThreadLocals(Runnable work, String name) {
         try {
             return Thread.class
-                    .getConstructor(
-                            ThreadGroup.class, Runnable.class, String.class, long.class, boolean.class)
+                    .getConstructor(ThreadGroup.class, Runnable.class, String.class, long.class, boolean.class)
                     .newInstance(null, work, name, 0L, false);
         } catch (ReflectiveOperationException onJava8) {
             // Java 8 has no public way to refuse the values. Callbacks of other callers would see them,

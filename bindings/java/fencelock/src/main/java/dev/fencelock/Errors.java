@@ -24,10 +24,9 @@ final class Errors {
     /** Returns the exception that native code describes. */
     static FencelockException from(byte[] json) {
         ErrorInfo info = Json.read(json, ErrorInfo.class);
-        FencelockException error =
-                info.code.equals("TIMEOUT")
-                        ? new LockTimeoutException(info.message, info.holder, info.ahead)
-                        : of(info.code, info.message);
+        FencelockException error = info.code.equals("TIMEOUT")
+                ? new LockTimeoutException(info.message, info.holder, info.ahead)
+                : of(info.code, info.message);
         if (info.cause != null) {
             error.initCause(new Cause(info.cause));
         }

@@ -228,7 +228,8 @@ public final class Fencelock implements AutoCloseable {
         byte[] text = Arguments.utf8(Objects.requireNonNull(detached, "detached"), "detached");
         byte[] trace = Tracing.active();
         long thread = NamedLock.currentThreadId();
-        long resumed = await((callId, out) -> Native.resume(callId, handle, thread, trace, text, out)).value();
+        long resumed = await((callId, out) -> Native.resume(callId, handle, thread, trace, text, out))
+                .value();
         try {
             byte[] name = Call.now((callId, out) -> Native.name(resumed, out)).details();
             LockScope scope = new LockScope(new String(name, StandardCharsets.UTF_8), LockOptions.defaults());
@@ -330,7 +331,9 @@ public final class Fencelock implements AutoCloseable {
      */
     public boolean forceRelease(String name) {
         byte[] text = Arguments.utf8(Objects.requireNonNull(name, "name"), "name");
-        return await((callId, out) -> Native.forceRelease(callId, handle, text, out)).value() != 0;
+        return await((callId, out) -> Native.forceRelease(callId, handle, text, out))
+                        .value()
+                != 0;
     }
 
     /**

@@ -34,9 +34,7 @@ final class HoldRegistry {
 
         @Override
         public boolean equals(Object other) {
-            return other instanceof Key
-                    && owner == ((Key) other).owner
-                    && name.equals(((Key) other).name);
+            return other instanceof Key && owner == ((Key) other).owner && name.equals(((Key) other).name);
         }
 
         @Override
@@ -218,9 +216,7 @@ final class HoldRegistry {
      */
     synchronized Hold reenter(LockScope scope, boolean forUnlock) {
         OwnedLease owned = ofThisThread(scope);
-        return owned != null && !owned.detaching && isHeld(owned)
-                ? new Hold(owned, forUnlock, scope.limit())
-                : null;
+        return owned != null && !owned.detaching && isHeld(owned) ? new Hold(owned, forUnlock, scope.limit()) : null;
     }
 
     /**

@@ -58,8 +58,7 @@ final class Json {
         }
         if (!(type instanceof ParameterizedType)) {
             // A histogram arrives as the list of its buckets.
-            Object fields =
-                    type == Stats.Histogram.class ? Collections.singletonMap("buckets", value) : value;
+            Object fields = type == Stats.Histogram.class ? Collections.singletonMap("buckets", value) : value;
             return toObject((Map<?, ?>) fields, (Class<?>) type);
         }
         Type[] arguments = ((ParameterizedType) type).getActualTypeArguments();

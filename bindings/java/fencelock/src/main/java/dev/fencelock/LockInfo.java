@@ -236,12 +236,7 @@ public final class LockInfo extends Value {
          * @param taskId see {@link #taskId()}
          * @param trace see {@link #trace()}
          */
-        public Waiter(
-                String owner,
-                Duration waiting,
-                String metadata,
-                String taskId,
-                String trace) {
+        public Waiter(String owner, Duration waiting, String metadata, String taskId, String trace) {
             this.owner = owner;
             this.waiting = waiting;
             this.metadata = metadata;

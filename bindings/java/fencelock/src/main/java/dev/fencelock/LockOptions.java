@@ -65,8 +65,7 @@ public final class LockOptions {
      * @return these options with this timeout
      */
     public LockOptions timeout(Duration timeout) {
-        return new LockOptions(
-                timeout, ttl, renew, maxHold, minHold, limit, shared, fair, metadata, group);
+        return new LockOptions(timeout, ttl, renew, maxHold, minHold, limit, shared, fair, metadata, group);
     }
 
     /**
@@ -78,8 +77,7 @@ public final class LockOptions {
      */
     public LockOptions ttl(Duration ttl) {
         Objects.requireNonNull(ttl, "ttl");
-        return new LockOptions(
-                timeout, ttl, renew, maxHold, minHold, limit, shared, fair, metadata, group);
+        return new LockOptions(timeout, ttl, renew, maxHold, minHold, limit, shared, fair, metadata, group);
     }
 
     /**
@@ -90,8 +88,7 @@ public final class LockOptions {
      * @return these options with this choice
      */
     public LockOptions renew(boolean renew) {
-        return new LockOptions(
-                timeout, ttl, renew, maxHold, minHold, limit, shared, fair, metadata, group);
+        return new LockOptions(timeout, ttl, renew, maxHold, minHold, limit, shared, fair, metadata, group);
     }
 
     /**
@@ -102,8 +99,7 @@ public final class LockOptions {
      * @return these options with that limit
      */
     public LockOptions maxHold(Duration maxHold) {
-        return new LockOptions(
-                timeout, ttl, renew, maxHold, minHold, limit, shared, fair, metadata, group);
+        return new LockOptions(timeout, ttl, renew, maxHold, minHold, limit, shared, fair, metadata, group);
     }
 
     /**
@@ -116,8 +112,7 @@ public final class LockOptions {
      * @return these options with that time
      */
     public LockOptions minHold(Duration minHold) {
-        return new LockOptions(
-                timeout, ttl, renew, maxHold, minHold, limit, shared, fair, metadata, group);
+        return new LockOptions(timeout, ttl, renew, maxHold, minHold, limit, shared, fair, metadata, group);
     }
 
     /**
@@ -129,8 +124,7 @@ public final class LockOptions {
      * @return these options with that limit
      */
     public LockOptions limit(int limit) {
-        return new LockOptions(
-                timeout, ttl, renew, maxHold, minHold, limit, shared, fair, metadata, group);
+        return new LockOptions(timeout, ttl, renew, maxHold, minHold, limit, shared, fair, metadata, group);
     }
 
     /**
@@ -140,8 +134,7 @@ public final class LockOptions {
      * @return these options for a reader
      */
     public LockOptions shared() {
-        return new LockOptions(
-                timeout, ttl, renew, maxHold, minHold, limit, true, fair, metadata, group);
+        return new LockOptions(timeout, ttl, renew, maxHold, minHold, limit, true, fair, metadata, group);
     }
 
     /**
@@ -153,8 +146,7 @@ public final class LockOptions {
      * @return these options with this order
      */
     public LockOptions fair(boolean fair) {
-        return new LockOptions(
-                timeout, ttl, renew, maxHold, minHold, limit, shared, fair, metadata, group);
+        return new LockOptions(timeout, ttl, renew, maxHold, minHold, limit, shared, fair, metadata, group);
     }
 
     /**
@@ -166,8 +158,7 @@ public final class LockOptions {
      */
     public LockOptions metadata(String metadata) {
         Objects.requireNonNull(metadata, "metadata");
-        return new LockOptions(
-                timeout, ttl, renew, maxHold, minHold, limit, shared, fair, metadata, group);
+        return new LockOptions(timeout, ttl, renew, maxHold, minHold, limit, shared, fair, metadata, group);
     }
 
     /**
@@ -179,7 +170,6 @@ public final class LockOptions {
      */
     public LockOptions group(String group) {
         Objects.requireNonNull(group, "group");
-        return new LockOptions(
-                timeout, ttl, renew, maxHold, minHold, limit, shared, fair, metadata, group);
+        return new LockOptions(timeout, ttl, renew, maxHold, minHold, limit, shared, fair, metadata, group);
     }
 }

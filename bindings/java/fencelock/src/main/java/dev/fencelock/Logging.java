@@ -14,11 +14,10 @@ final class Logging {
     static Logger createLogger() {
         Logger logger = Logger.getLogger("dev.fencelock");
         if (logger.getFilter() == null) {
-            logger.setFilter(
-                    record -> {
-                        printDuringShutdown(logger, record);
-                        return true;
-                    });
+            logger.setFilter(record -> {
+                printDuringShutdown(logger, record);
+                return true;
+            });
         }
         return logger;
     }
@@ -31,8 +30,7 @@ final class Logging {
 
     private static boolean hasHandler(Logger logger) {
         return logger != null
-                && (logger.getHandlers().length > 0
-                        || logger.getUseParentHandlers() && hasHandler(logger.getParent()));
+                && (logger.getHandlers().length > 0 || logger.getUseParentHandlers() && hasHandler(logger.getParent()));
     }
 
     private static boolean isShuttingDown() {

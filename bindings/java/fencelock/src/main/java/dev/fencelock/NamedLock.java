@@ -83,21 +83,18 @@ public final class NamedLock implements Lock, TransactionRunner {
         byte[] group = Arguments.utf8(options.group, "group");
         long[] times = Arguments.times(timeout, options.ttl, options.maxHold, options.minHold);
         int limit = options.limit == null ? LIMIT_NOT_SET : options.limit;
-        long lockHandle =
-                Call.now(
-                                (callId, out) ->
-                                        Native.lock(
-                                                client.handle,
-                                                names,
-                                                times,
-                                                options.renew,
-                                                limit,
-                                                options.shared,
-                                                options.fair,
-                                                metadata,
-                                                group,
-                                                out))
-                        .value();
+        long lockHandle = Call.now((callId, out) -> Native.lock(
+                        client.handle,
+                        names,
+                        times,
+                        options.renew,
+                        limit,
+                        options.shared,
+                        options.fair,
+                        metadata,
+                        group,
+                        out))
+                .value();
         this.handle = lockHandle;
         this.name = scope.name();
         Cleanable.register(this, () -> Native.freeLock(lockHandle));
@@ -191,8 +188,7 @@ public final class NamedLock implements Lock, TransactionRunner {
 
     @Override
     public <T, E extends Exception> T inTransaction(
-            DataSource dataSource, TransactionOptions options, TransactionBody<T, E> body)
-            throws E, SQLException {
+            DataSource dataSource, TransactionOptions options, TransactionBody<T, E> body) throws E, SQLException {
         return JdbcTransaction.run(this, dataSource, options, body);
     }
 
@@ -309,9 +305,7 @@ public final class NamedLock implements Lock, TransactionRunner {
         if (time <= 0) {
             return Duration.ZERO;
         }
-        return unit.toDays(time) >= MAX_TIMEOUT.toDays()
-                ? MAX_TIMEOUT
-                : Duration.ofNanos(unit.toNanos(time));
+        return unit.toDays(time) >= MAX_TIMEOUT.toDays() ? MAX_TIMEOUT : Duration.ofNanos(unit.toNanos(time));
     }
 
     private void lockWithTimeout(Duration timeout) throws InterruptedException {
@@ -449,8 +443,7 @@ public final class NamedLock implements Lock, TransactionRunner {
     }
 
     private IllegalMonitorStateException notHeld() {
-        return new IllegalMonitorStateException(
-                "lock \"" + name + "\": this thread does not hold it");
+        return new IllegalMonitorStateException("lock \"" + name + "\": this thread does not hold it");
     }
 
     // Futures. Their locks belong to no thread.

@@ -28,9 +28,8 @@ final class Native {
             NativeLoader.load();
             String found = new String(version(), StandardCharsets.UTF_8);
             if (!found.equals(VERSION)) {
-                return new UnsatisfiedLinkError(
-                        "fencelock's native library has version " + found + ", but the jar has "
-                                + VERSION + ". Remove the other version from java.library.path");
+                return new UnsatisfiedLinkError("fencelock's native library has version " + found + ", but the jar has "
+                        + VERSION + ". Remove the other version from java.library.path");
             }
         } catch (UnsatisfiedLinkError error) {
             return error;
@@ -121,8 +120,7 @@ final class Native {
     static native byte[] acquire(
             long callId, long lock, long thread, byte[] trace, long seconds, int nanos, long[] out);
 
-    static native byte[] tryAcquire(
-            long callId, long lock, long thread, byte[] trace, long[] out);
+    static native byte[] tryAcquire(long callId, long lock, long thread, byte[] trace, long[] out);
 
     static native void freeLock(long lock);
 
@@ -158,8 +156,7 @@ final class Native {
 
     static native byte[] fenceTable(byte[] database, long[] out);
 
-    static native byte[] fence(
-            long owner, boolean isLease, long seconds, int nanos, boolean evictStale, long[] out);
+    static native byte[] fence(long owner, boolean isLease, long seconds, int nanos, boolean evictStale, long[] out);
 
     /** Returns the nanoseconds as the value, or -1 if there is no timeout. */
     static native byte[] fenceTimeLeft(long fence, long[] out);

@@ -20,8 +20,7 @@ public final class NativeFence implements AutoCloseable {
     private NativeFence(Collection<String> names, long owner, boolean isLease, TransactionOptions options) {
         long seconds = Arguments.seconds(options.timeout);
         int nanos = Arguments.nanos(options.timeout);
-        Call.Start create =
-                (callId, out) -> Native.fence(owner, isLease, seconds, nanos, options.evictStale, out);
+        Call.Start create = (callId, out) -> Native.fence(owner, isLease, seconds, nanos, options.evictStale, out);
         this.names = names;
         this.handle = Call.now(create).value();
     }
@@ -52,13 +51,15 @@ public final class NativeFence implements AutoCloseable {
 
     /** Returns the rest of the timeout, or null if there is none. */
     public Duration timeLeft() {
-        long nanos = Call.now((callId, out) -> Native.fenceTimeLeft(handle, out)).value();
+        long nanos =
+                Call.now((callId, out) -> Native.fenceTimeLeft(handle, out)).value();
         return nanos < 0 ? null : Duration.ofNanos(nanos);
     }
 
     /** Returns the error for a session without a transaction, before or after the write. */
     public FencelockException noTransaction(boolean wasWritten) {
-        return Errors.from(Call.now((callId, out) -> Native.fenceNoTransaction(handle, wasWritten, out)).details());
+        return Errors.from(Call.now((callId, out) -> Native.fenceNoTransaction(handle, wasWritten, out))
+                .details());
     }
 
     public String[] checkJoin(String database) {

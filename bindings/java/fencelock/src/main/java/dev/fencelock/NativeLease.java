@@ -77,10 +77,9 @@ final class NativeLease {
         synchronized void warn() {
             if (!warned) {
                 warned = true;
-                Native.LOG.warning(
-                        "lock \"" + name + "\" (token " + Long.toUnsignedString(token) + ")"
-                                + " was acquired and never released, and your program no longer refers to it; it"
-                                + " stays locked until you close the client");
+                Native.LOG.warning("lock \"" + name + "\" (token " + Long.toUnsignedString(token) + ")"
+                        + " was acquired and never released, and your program no longer refers to it; it"
+                        + " stays locked until you close the client");
             }
         }
     }
@@ -170,17 +169,15 @@ final class NativeLease {
             return future;
         }
         CompletableFuture<Void> ended =
-                Call.async(
-                        (callId, out) -> Native.watch(callId, handle, out), reply -> null, reply -> {});
-        ended.whenComplete(
-                (nothing, error) -> {
-                    if (error == null) {
-                        endReported = true;
-                        future.complete(null);
-                    } else {
-                        future.cancel(false);
-                    }
-                });
+                Call.async((callId, out) -> Native.watch(callId, handle, out), reply -> null, reply -> {});
+        ended.whenComplete((nothing, error) -> {
+            if (error == null) {
+                endReported = true;
+                future.complete(null);
+            } else {
+                future.cancel(false);
+            }
+        });
         future.whenComplete((nothing, error) -> ended.cancel(false));
         return future;
     }

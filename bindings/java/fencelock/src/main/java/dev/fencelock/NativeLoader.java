@@ -45,10 +45,9 @@ final class NativeLoader {
 
     private static void loadFromJar() {
         if (NativeLoader.class.getResource(RESOURCE) == null) {
-            throw new UnsatisfiedLinkError(
-                    "fencelock has no native library for " + platform() + " in this jar or on"
-                            + " java.library.path. Releases support " + PLATFORMS + ". Build the jar on"
-                            + " this platform with `make java`, or run your program in a Linux container");
+            throw new UnsatisfiedLinkError("fencelock has no native library for " + platform() + " in this jar or on"
+                    + " java.library.path. Releases support " + PLATFORMS + ". Build the jar on"
+                    + " this platform with `make java`, or run your program in a Linux container");
         }
         StringJoiner problems = new StringJoiner(" or ");
         for (String folder : folders()) {
@@ -109,8 +108,7 @@ final class NativeLoader {
     /** Deletes the copies of processes that have ended. Windows deletes no library that is in use. */
     private static void deleteOldCopies(File folder) {
         long oldBefore = System.currentTimeMillis() - OLD_COPY_MILLIS;
-        File[] copies =
-                folder.listFiles((parent, name) -> name.startsWith(COPY_PREFIX) && name.endsWith(COPY_SUFFIX));
+        File[] copies = folder.listFiles((parent, name) -> name.startsWith(COPY_PREFIX) && name.endsWith(COPY_SUFFIX));
         for (File copy : copies == null ? new File[0] : copies) {
             if (copy.lastModified() < oldBefore) {
                 copy.delete();
@@ -120,7 +118,8 @@ final class NativeLoader {
 
     /** Copies the library into a new file, which only this user can read and write. */
     static File copyTo(String folder) throws IOException {
-        File file = Files.createTempFile(Paths.get(folder), COPY_PREFIX, COPY_SUFFIX).toFile();
+        File file = Files.createTempFile(Paths.get(folder), COPY_PREFIX, COPY_SUFFIX)
+                .toFile();
         // `Files.copy` would replace the private file with one that has the default permissions.
         try (InputStream from = NativeLoader.class.getResourceAsStream(RESOURCE);
                 OutputStream to = Files.newOutputStream(file.toPath(), StandardOpenOption.WRITE)) {

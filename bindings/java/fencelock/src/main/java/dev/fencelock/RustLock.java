@@ -203,8 +203,7 @@ public final class RustLock implements AutoCloseable, TransactionRunner {
 
     @Override
     public <T, E extends Exception> T inTransaction(
-            DataSource dataSource, TransactionOptions options, TransactionBody<T, E> body)
-            throws E, SQLException {
+            DataSource dataSource, TransactionOptions options, TransactionBody<T, E> body) throws E, SQLException {
         return JdbcTransaction.run(this, dataSource, options, body);
     }
 

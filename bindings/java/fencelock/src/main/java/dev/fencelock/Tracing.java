@@ -39,17 +39,16 @@ final class Tracing {
      */
     private static final class OpenTelemetryCalls {
         /** False before OpenTelemetry 1.37, which can't add a link to a span that has started. */
-        private static final boolean CAN_LINK =
-                Arrays.stream(Span.class.getMethods())
-                        .anyMatch(method -> method.getName().equals("addLink"));
+        private static final boolean CAN_LINK = Arrays.stream(Span.class.getMethods())
+                .anyMatch(method -> method.getName().equals("addLink"));
 
         static byte[] active() {
             SpanContext span = Span.current().getSpanContext();
             if (!span.isValid()) {
                 return null;
             }
-            String text =
-                    "00-" + span.getTraceId() + "-" + span.getSpanId() + "-" + span.getTraceFlags().asHex();
+            String text = "00-" + span.getTraceId() + "-" + span.getSpanId() + "-"
+                    + span.getTraceFlags().asHex();
             return text.getBytes(StandardCharsets.US_ASCII);
         }
 
@@ -58,12 +57,8 @@ final class Tracing {
             byte[] holderTrace = span.getSpanContext().isValid() ? Native.waitedFor(lease) : null;
             if (holderTrace != null && CAN_LINK) {
                 String[] parts = new String(holderTrace, StandardCharsets.US_ASCII).split("-");
-                span.addLink(
-                        SpanContext.createFromRemoteParent(
-                                parts[1],
-                                parts[2],
-                                TraceFlags.fromHex(parts[3], 0),
-                                TraceState.getDefault()));
+                span.addLink(SpanContext.createFromRemoteParent(
+                        parts[1], parts[2], TraceFlags.fromHex(parts[3], 0), TraceState.getDefault()));
             }
         }
     }

@@ -48,8 +48,7 @@ public interface TransactionRunner {
      * @throws SQLException if the database fails
      */
     <T, E extends Exception> T inTransaction(
-            DataSource dataSource, TransactionOptions options, TransactionBody<T, E> body)
-            throws E, SQLException;
+            DataSource dataSource, TransactionOptions options, TransactionBody<T, E> body) throws E, SQLException;
 
     /**
      * Runs one transaction with the default options.
@@ -62,8 +61,8 @@ public interface TransactionRunner {
      * @throws E if the body throws it
      * @throws SQLException if the database fails
      */
-    default <T, E extends Exception> T inTransaction(
-            DataSource dataSource, TransactionBody<T, E> body) throws E, SQLException {
+    default <T, E extends Exception> T inTransaction(DataSource dataSource, TransactionBody<T, E> body)
+            throws E, SQLException {
         return inTransaction(dataSource, TransactionOptions.defaults(), body);
     }
 
@@ -80,8 +79,7 @@ public interface TransactionRunner {
      * @throws SQLException if the database fails
      */
     default <T, E extends Exception> T inTransaction(
-            DataSource dataSource, Duration timeout, TransactionBody<T, E> body)
-            throws E, SQLException {
+            DataSource dataSource, Duration timeout, TransactionBody<T, E> body) throws E, SQLException {
         return inTransaction(dataSource, TransactionOptions.defaults().timeout(timeout), body);
     }
 
@@ -98,13 +96,10 @@ public interface TransactionRunner {
     default <E extends Exception> void runInTransaction(
             DataSource dataSource, TransactionOptions options, TransactionBody.WithoutResult<E> body)
             throws E, SQLException {
-        this.<Void, E>inTransaction(
-                dataSource,
-                options,
-                connection -> {
-                    body.run(connection);
-                    return null;
-                });
+        this.<Void, E>inTransaction(dataSource, options, connection -> {
+            body.run(connection);
+            return null;
+        });
     }
 
     /**
@@ -116,8 +111,8 @@ public interface TransactionRunner {
      * @throws E if the body throws it
      * @throws SQLException if the database fails
      */
-    default <E extends Exception> void runInTransaction(
-            DataSource dataSource, TransactionBody.WithoutResult<E> body) throws E, SQLException {
+    default <E extends Exception> void runInTransaction(DataSource dataSource, TransactionBody.WithoutResult<E> body)
+            throws E, SQLException {
         runInTransaction(dataSource, TransactionOptions.defaults(), body);
     }
 
@@ -132,8 +127,7 @@ public interface TransactionRunner {
      * @throws SQLException if the database fails
      */
     default <E extends Exception> void runInTransaction(
-            DataSource dataSource, Duration timeout, TransactionBody.WithoutResult<E> body)
-            throws E, SQLException {
+            DataSource dataSource, Duration timeout, TransactionBody.WithoutResult<E> body) throws E, SQLException {
         runInTransaction(dataSource, TransactionOptions.defaults().timeout(timeout), body);
     }
 }

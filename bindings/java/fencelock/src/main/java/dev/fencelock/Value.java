@@ -9,9 +9,7 @@ import java.util.StringJoiner;
 abstract class Value {
     @Override
     public boolean equals(Object other) {
-        return other != null
-                && other.getClass() == getClass()
-                && values().equals(((Value) other).values());
+        return other != null && other.getClass() == getClass() && values().equals(((Value) other).values());
     }
 
     @Override

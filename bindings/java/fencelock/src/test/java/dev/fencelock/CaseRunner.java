@@ -20,8 +20,8 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
 import java.util.UUID;
-import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CancellationException;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
@@ -80,10 +80,9 @@ final class CaseRunner implements AutoCloseable {
 
     CaseRunner(String backend, Path directory) {
         prefix = "conformance-" + UUID.randomUUID() + ":";
-        url =
-                backend.equals("redis")
-                        ? Support.withQuery(Support.server("redis"), "fl.prefix=" + prefix)
-                        : Support.url(backend, directory);
+        url = backend.equals("redis")
+                ? Support.withQuery(Support.server("redis"), "fl.prefix=" + prefix)
+                : Support.url(backend, directory);
     }
 
     @Override
@@ -172,7 +171,8 @@ final class CaseRunner implements AutoCloseable {
                 target = Support.withQuery(target, step.get("query").asText());
             }
             if (step.has("credentials")) {
-                target = target.replaceFirst("://", "://" + step.get("credentials").asText() + "@");
+                target = target.replaceFirst(
+                        "://", "://" + step.get("credentials").asText() + "@");
             }
             client = Fencelock.connect(target, options);
         }
@@ -235,7 +235,9 @@ final class CaseRunner implements AutoCloseable {
     }
 
     private void resume(JsonNode step) {
-        String text = step.has("text") ? step.get("text").asText() : detached.get(step.get("detached").asText());
+        String text = step.has("text")
+                ? step.get("text").asText()
+                : detached.get(step.get("detached").asText());
         storeLease(alias(step), client(step).resume(text));
     }
 
@@ -320,11 +322,8 @@ final class CaseRunner implements AutoCloseable {
     }
 
     private void list(JsonNode step) {
-        Comparator<String> byBytes =
-                (a, b) ->
-                        Arrays.compareUnsigned(
-                                a.getBytes(StandardCharsets.UTF_8),
-                                b.getBytes(StandardCharsets.UTF_8));
+        Comparator<String> byBytes = (a, b) ->
+                Arrays.compareUnsigned(a.getBytes(StandardCharsets.UTF_8), b.getBytes(StandardCharsets.UTF_8));
         List<String> actual =
                 client(step).list().stream().map(LockInfo::name).sorted(byBytes).toList();
         assertEquals(texts(step.path("names")), actual);
@@ -368,8 +367,7 @@ final class CaseRunner implements AutoCloseable {
     }
 
     private void assertInfo(JsonNode shows, LockInfo info) {
-        shows.properties()
-                .forEach(entry -> assertInfo(entry.getKey(), entry.getValue(), info));
+        shows.properties().forEach(entry -> assertInfo(entry.getKey(), entry.getValue(), info));
     }
 
     private void assertInfo(String key, JsonNode expected, LockInfo info) {
@@ -385,10 +383,8 @@ final class CaseRunner implements AutoCloseable {
                     assertEquals(expected.asText(), info.owner());
                 }
             }
-            case "token" ->
-                    assertEquals(expected.isNull() ? null : tokens.get(expected.asText()), info.token());
-            case "metadata" ->
-                    assertEquals(expected.isNull() ? null : expected.asText(), info.metadata());
+            case "token" -> assertEquals(expected.isNull() ? null : tokens.get(expected.asText()), info.token());
+            case "metadata" -> assertEquals(expected.isNull() ? null : expected.asText(), info.metadata());
             case "metadata_says" -> {
                 for (JsonNode part : expected) {
                     assertTrue(info.metadata().contains(part.asText()), info.metadata());
@@ -397,17 +393,21 @@ final class CaseRunner implements AutoCloseable {
             case "held_ms" -> assertTime(expected, info.held());
             case "ttl_left_ms" -> assertTime(expected, info.ttlLeft());
             case "holders" ->
-                    assertEquals(
-                            texts(expected).stream().map(tokens::get).toList(),
-                            info.holders().stream().map(LockInfo.Holder::token).toList());
+                assertEquals(
+                        texts(expected).stream().map(tokens::get).toList(),
+                        info.holders().stream().map(LockInfo.Holder::token).toList());
             case "limits" -> {
                 List<Integer> limits = new ArrayList<>();
                 expected.forEach(limit -> limits.add(limit.isNull() ? null : limit.asInt()));
-                assertEquals(limits, info.holders().stream().map(LockInfo.Holder::limit).toList());
+                assertEquals(
+                        limits,
+                        info.holders().stream().map(LockInfo.Holder::limit).toList());
             }
             case "queue_length" -> assertEquals(expected.asInt(), queue.size());
             case "queue_metadata" -> {
-                assertEquals(texts(expected), queue.stream().map(LockInfo.Waiter::metadata).toList());
+                assertEquals(
+                        texts(expected),
+                        queue.stream().map(LockInfo.Waiter::metadata).toList());
             }
             case "queue_owners" -> {
                 assertEquals("ids", expected.asText());
@@ -417,8 +417,7 @@ final class CaseRunner implements AutoCloseable {
                 assertEquals(queue.size() + 1, owners.size());
                 assertTrue(owners.stream().allMatch(owner -> owner.matches("[0-9a-f]{32}")));
             }
-            case "queue_waiting_ms" ->
-                    queue.forEach(waiter -> assertTime(expected, waiter.waiting()));
+            case "queue_waiting_ms" -> queue.forEach(waiter -> assertTime(expected, waiter.waiting()));
             default -> fail("unknown key " + key);
         }
     }

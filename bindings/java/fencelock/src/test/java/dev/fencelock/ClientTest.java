@@ -28,7 +28,8 @@ import org.junit.jupiter.params.provider.ValueSource;
 
 /** Tests clients, locks and errors, and their behavior in a hostile environment. */
 class ClientTest {
-    @TempDir static Path directory;
+    @TempDir
+    static Path directory;
 
     @Test
     void eachErrorKindHasItsOwnClass() {
@@ -55,36 +56,30 @@ class ClientTest {
     @Test
     void aPanicIsAnInternalError() throws Exception {
         TestHooks.require();
-        InternalException error =
-                assertThrows(
-                        InternalException.class,
-                        () -> Call.await((callId, out) -> TestHooks.panicForTest(callId, false, out)));
+        InternalException error = assertThrows(
+                InternalException.class, () -> Call.await((callId, out) -> TestHooks.panicForTest(callId, false, out)));
         assertTrue(error.getMessage().contains("asked for by a test"), error.getMessage());
-        CompletableFuture<Object> later =
-                Call.async(
-                        (callId, out) -> {
-                            byte[] details = TestHooks.panicForTest(callId, true, out);
-                            Native.cancel(callId);
-                            return details;
-                        },
-                        reply -> null,
-                        unwanted -> {});
-        ExecutionException failed =
-                assertThrows(ExecutionException.class, () -> later.get(20, TimeUnit.SECONDS));
+        CompletableFuture<Object> later = Call.async(
+                (callId, out) -> {
+                    byte[] details = TestHooks.panicForTest(callId, true, out);
+                    Native.cancel(callId);
+                    return details;
+                },
+                reply -> null,
+                unwanted -> {});
+        ExecutionException failed = assertThrows(ExecutionException.class, () -> later.get(20, TimeUnit.SECONDS));
         assertInstanceOf(InternalException.class, failed.getCause());
     }
 
     @Test
     void invalidHandlesAreErrors() {
         assertThrows(
-                InvalidArgumentException.class,
-                () -> Call.await((callId, out) -> Native.close(callId, 12345, out)));
+                InvalidArgumentException.class, () -> Call.await((callId, out) -> Native.close(callId, 12345, out)));
         assertThrows(
                 InvalidArgumentException.class,
                 () -> Call.await((callId, out) -> Native.acquire(callId, 12345, 1, null, 0, -1, out)));
         assertThrows(
-                FencelockException.class,
-                () -> Call.await((callId, out) -> Native.release(callId, -1, false, out)));
+                FencelockException.class, () -> Call.await((callId, out) -> Native.release(callId, -1, false, out)));
         Native.freeLease(77);
         Native.cancel(Long.MIN_VALUE);
         assertFalse(Native.isHeld(0));
@@ -99,10 +94,8 @@ class ClientTest {
             assertThrows(NullPointerException.class, () -> Fencelock.connect((String) null));
             assertThrows(UnsupportedException.class, () -> Fencelock.connect("nonsense:"));
             assertThrows(InvalidArgumentException.class, Fencelock::connect);
-            InvalidArgumentException negative =
-                    assertThrows(
-                            InvalidArgumentException.class,
-                            () -> client.lock("a").acquire(Duration.ofMillis(-1500)));
+            InvalidArgumentException negative = assertThrows(
+                    InvalidArgumentException.class, () -> client.lock("a").acquire(Duration.ofMillis(-1500)));
             assertTrue(negative.getMessage().contains("-1500 ms"), negative.getMessage());
         }
     }
@@ -110,15 +103,13 @@ class ClientTest {
     @Test
     void optionsOfAnotherBackendAreRejectedAndALazyClientNeedsNoServer() {
         ClientOptions none = ClientOptions.defaults();
-        for (ClientOptions ofServers :
-                List.of(
-                        none.replicas(1),
-                        none.longestTtl(Duration.ofSeconds(5)),
-                        none.tlsCa("x"),
-                        none.tlsCert("x", "x"),
-                        none.sentinelAuth("x", "x"))) {
-            assertThrows(
-                    InvalidArgumentException.class, () -> Fencelock.connect("memory:", ofServers));
+        for (ClientOptions ofServers : List.of(
+                none.replicas(1),
+                none.longestTtl(Duration.ofSeconds(5)),
+                none.tlsCa("x"),
+                none.tlsCert("x", "x"),
+                none.sentinelAuth("x", "x"))) {
+            assertThrows(InvalidArgumentException.class, () -> Fencelock.connect("memory:", ofServers));
         }
         Fencelock.connect("redis://127.0.0.1:1/", none.lazy(true)).close();
         String quorum = "redis-quorum://127.0.0.1:1,127.0.0.1:2,127.0.0.1:3/";
@@ -205,18 +196,17 @@ class ClientTest {
             Support.Threads threads = new Support.Threads();
             for (int number = 0; number < 20; number++) {
                 NamedLock lock = client.lock("a/" + number % 4);
-                threads.start(
-                        () -> {
-                            while (true) {
-                                try (RustLock held = lock.acquire()) {
-                                    calls.incrementAndGet();
-                                } catch (ClosedException e) {
-                                    return;
-                                } catch (LockLostException e) {
-                                    assertTrue(client.isClosed());
-                                }
-                            }
-                        });
+                threads.start(() -> {
+                    while (true) {
+                        try (RustLock held = lock.acquire()) {
+                            calls.incrementAndGet();
+                        } catch (ClosedException e) {
+                            return;
+                        } catch (LockLostException e) {
+                            assertTrue(client.isClosed());
+                        }
+                    }
+                });
             }
             Support.awaitTrue(() -> calls.get() > 20);
             client.close();
@@ -246,15 +236,12 @@ class ClientTest {
         try (Fencelock client = Fencelock.connect(Support.url("redis", directory))) {
             RustLock lease = client.lock("a", shortTtl).acquire();
             for (int i = 0; i < 50; i++) {
-                client.lock("b" + i)
-                        .acquireAsync()
-                        .thenAccept(
-                                other -> {
-                                    long end = System.nanoTime() + 1_900_000_000L;
-                                    while (System.nanoTime() < end) {
-                                        Thread.onSpinWait();
-                                    }
-                                });
+                client.lock("b" + i).acquireAsync().thenAccept(other -> {
+                    long end = System.nanoTime() + 1_900_000_000L;
+                    while (System.nanoTime() < end) {
+                        Thread.onSpinWait();
+                    }
+                });
             }
             Thread.sleep(1900);
             assertTrue(lease.isHeld());
@@ -325,7 +312,8 @@ class ClientTest {
         @Override
         public void publish(LogRecord line) {
             Object[] parameters = line.getParameters();
-            text.append(java.text.MessageFormat.format(line.getMessage(), parameters)).append('\n');
+            text.append(java.text.MessageFormat.format(line.getMessage(), parameters))
+                    .append('\n');
         }
 
         @Override
@@ -353,11 +341,10 @@ class ClientTest {
             NamedLock lock = client.lock(name);
             threads.start(ofThread ? lock::acquire : () -> lock.acquireAsync().get());
             threads.join(Support.HANG_TIMEOUT);
-            Support.awaitTrue(
-                    () -> {
-                        System.gc();
-                        return log.text.indexOf("lock \"" + name + "\"") >= 0;
-                    });
+            Support.awaitTrue(() -> {
+                System.gc();
+                return log.text.indexOf("lock \"" + name + "\"") >= 0;
+            });
             assertEquals(LockInfo.State.HELD, other.inspect(name).state());
             client.close();
             Support.awaitFree(other, name);

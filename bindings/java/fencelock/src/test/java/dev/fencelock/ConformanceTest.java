@@ -25,10 +25,10 @@ import org.junit.jupiter.api.parallel.ExecutionMode;
  */
 @Tag("one-jdk")
 class ConformanceTest {
-    static final ObjectMapper JSON =
-            new ObjectMapper().enable(DeserializationFeature.USE_BIG_DECIMAL_FOR_FLOATS);
+    static final ObjectMapper JSON = new ObjectMapper().enable(DeserializationFeature.USE_BIG_DECIMAL_FOR_FLOATS);
 
-    @TempDir static Path directory;
+    @TempDir
+    static Path directory;
 
     /** Cases run concurrently, because they mostly wait. Each has its own namespace. */
     @TestFactory
@@ -60,20 +60,17 @@ class ConformanceTest {
                 number++;
                 // Each step has its own thread, because a thread can acquire its own lock again. If
                 // a step hangs, only its case must fail. Closing the clients then ends the step.
-                FutureTask<Void> task =
-                        new FutureTask<>(
-                                () -> {
-                                    runner.runStep(step);
-                                    return null;
-                                });
+                FutureTask<Void> task = new FutureTask<>(() -> {
+                    runner.runStep(step);
+                    return null;
+                });
                 new Thread(task).start();
                 try {
                     task.get(30, TimeUnit.SECONDS);
                 } catch (Exception e) {
                     String what = step.toString();
                     throw new AssertionError(
-                            "step " + number + ": " + what.substring(0, Math.min(2000, what.length())),
-                            e);
+                            "step " + number + ": " + what.substring(0, Math.min(2000, what.length())), e);
                 } finally {
                     task.cancel(true);
                 }

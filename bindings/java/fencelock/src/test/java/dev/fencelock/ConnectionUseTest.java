@@ -36,12 +36,11 @@ class ConnectionUseTest {
     }
 
     private static Object filtered(Class<?> type, Object target, Filter filter) {
-        InvocationHandler handler =
-                (proxy, method, arguments) -> {
-                    Object result = filter.apply(method.getName(), method.invoke(target, arguments));
-                    Class<?> returned = method.getReturnType();
-                    return result != null && returned.isInterface() ? filtered(returned, result, filter) : result;
-                };
+        InvocationHandler handler = (proxy, method, arguments) -> {
+            Object result = filter.apply(method.getName(), method.invoke(target, arguments));
+            Class<?> returned = method.getReturnType();
+            return result != null && returned.isInterface() ? filtered(returned, result, filter) : result;
+        };
         return Proxy.newProxyInstance(Shop.class.getClassLoader(), new Class<?>[] {type}, handler);
     }
 

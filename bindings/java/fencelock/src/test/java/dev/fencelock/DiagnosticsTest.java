@@ -11,8 +11,8 @@ import io.opentelemetry.api.trace.Span;
 import io.opentelemetry.api.trace.Tracer;
 import io.opentelemetry.context.Context;
 import io.opentelemetry.context.Scope;
-import io.opentelemetry.sdk.trace.ReadableSpan;
 import io.opentelemetry.sdk.trace.ReadWriteSpan;
+import io.opentelemetry.sdk.trace.ReadableSpan;
 import io.opentelemetry.sdk.trace.SdkTracerProvider;
 import io.opentelemetry.sdk.trace.SdkTracerProviderBuilder;
 import io.opentelemetry.sdk.trace.SpanProcessor;
@@ -64,12 +64,8 @@ class DiagnosticsTest {
         Thread waiting = background(() -> lock.acquire().close());
         awaitQueue("product/123", 1);
         LockTimeoutException[] error = new LockTimeoutException[1];
-        background(
-                        () ->
-                                error[0] =
-                                        assertThrows(
-                                                LockTimeoutException.class,
-                                                () -> lock.acquire(Duration.ofMillis(100))))
+        background(() ->
+                        error[0] = assertThrows(LockTimeoutException.class, () -> lock.acquire(Duration.ofMillis(100))))
                 .join();
         assertTrue(error[0].getMessage().contains("held by \"nightly report\""), error[0].getMessage());
         assertEquals(held.token(), error[0].holder().token());
@@ -83,19 +79,32 @@ class DiagnosticsTest {
         SimpleMeterRegistry registry = new SimpleMeterRegistry();
         new FencelockMetrics(client).bindTo(registry);
         try (RustLock held = client.acquire("orders/42")) {
-            background(() -> assertTrue(client.lock("orders/42").tryAcquire().isEmpty())).join();
+            background(() -> assertTrue(client.lock("orders/42").tryAcquire().isEmpty()))
+                    .join();
             assertEquals(1, client.stats().get(0).held());
             // Reading this gauge registers the meters of new groups.
             assertEquals(1, registry.get("fencelock.groups").gauge().value());
-            assertEquals(1, registry.get("fencelock.leases").tag("group", "orders").gauge().value());
+            assertEquals(
+                    1,
+                    registry.get("fencelock.leases")
+                            .tag("group", "orders")
+                            .gauge()
+                            .value());
             Thread.sleep(20);
         }
         assertEquals(0, registry.get("fencelock.leases").gauge().value());
         assertEquals(0, registry.get("fencelock.pending_requests").gauge().value());
-        assertEquals(0, registry.get("fencelock.renewal.failures").functionCounter().count());
-        assertEquals(0, registry.get("fencelock.lost").tag("reason", "revoked").functionCounter().count());
+        assertEquals(
+                0, registry.get("fencelock.renewal.failures").functionCounter().count());
+        assertEquals(
+                0,
+                registry.get("fencelock.lost")
+                        .tag("reason", "revoked")
+                        .functionCounter()
+                        .count());
         for (String outcome : new String[] {"acquired", "timeout"}) {
-            var waits = registry.get("fencelock.wait_time").tag("outcome", outcome).functionTimer();
+            var waits =
+                    registry.get("fencelock.wait_time").tag("outcome", outcome).functionTimer();
             assertEquals(1, waits.count());
         }
         var uses = registry.get("fencelock.use_time").functionTimer();
@@ -112,18 +121,16 @@ class DiagnosticsTest {
             Span holder = tracer.spanBuilder("holder").startSpan();
             Span waiter = tracer.spanBuilder("waiter").startSpan();
             CountDownLatch held = new CountDownLatch(1);
-            Thread holding =
-                    background(
-                            () -> {
-                                try (Scope scope = holder.makeCurrent();
-                                        RustLock lock = client.acquire("a")) {
-                                    held.countDown();
-                                    awaitQueue("a", 1);
-                                    Thread.sleep(100);
-                                } catch (InterruptedException e) {
-                                    throw new AssertionError(e);
-                                }
-                            });
+            Thread holding = background(() -> {
+                try (Scope scope = holder.makeCurrent();
+                        RustLock lock = client.acquire("a")) {
+                    held.countDown();
+                    awaitQueue("a", 1);
+                    Thread.sleep(100);
+                } catch (InterruptedException e) {
+                    throw new AssertionError(e);
+                }
+            });
             held.await();
             try (Scope scope = waiter.makeCurrent();
                     RustLock lock = client.acquire("a")) {
@@ -133,7 +140,8 @@ class DiagnosticsTest {
             holding.join();
             var links = ((ReadableSpan) waiter).toSpanData().getLinks();
             assertEquals(
-                    holder.getSpanContext().getTraceId(), links.get(0).getSpanContext().getTraceId());
+                    holder.getSpanContext().getTraceId(),
+                    links.get(0).getSpanContext().getTraceId());
         }
     }
 

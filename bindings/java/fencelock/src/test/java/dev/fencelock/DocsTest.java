@@ -20,8 +20,7 @@ import org.junit.jupiter.params.provider.MethodSource;
 
 /** Compiles and runs the code of the README. */
 class DocsTest {
-    private static final Pattern BLOCK =
-            Pattern.compile("^```java\\n(.*?)^```", Pattern.DOTALL | Pattern.MULTILINE);
+    private static final Pattern BLOCK = Pattern.compile("^```java\\n(.*?)^```", Pattern.DOTALL | Pattern.MULTILINE);
     private static final Pattern URLS = Pattern.compile("\"(redis|mongodb|zookeeper)://[^\"]*\"");
 
     /** The code around an example. Variables of the example hide the variables here. */
@@ -60,7 +59,8 @@ class DocsTest {
             }
             """;
 
-    @TempDir static Path directory;
+    @TempDir
+    static Path directory;
 
     static Stream<String> code() throws Exception {
         String page = Files.readString(Path.of("../README.md"));
@@ -80,9 +80,16 @@ class DocsTest {
         Path folder = Files.createTempDirectory(directory, "page");
         Path source = Files.writeString(folder.resolve("Page.java"), TEMPLATE.formatted(body));
         String[] command = {
-            "--release", "8", "-Xlint:all,-try,-options", "-Werror", "-proc:none",
-            "-cp", System.getProperty("java.class.path"),
-            "-d", folder.toString(), source.toString()
+            "--release",
+            "8",
+            "-Xlint:all,-try,-options",
+            "-Werror",
+            "-proc:none",
+            "-cp",
+            System.getProperty("java.class.path"),
+            "-d",
+            folder.toString(),
+            source.toString()
         };
         assertEquals(0, ToolProvider.getSystemJavaCompiler().run(null, null, null, command), body);
 

@@ -23,15 +23,14 @@ import org.junit.jupiter.params.provider.MethodSource;
  */
 @Tag("slow")
 class ExitTest {
-    @TempDir static Path directory;
+    @TempDir
+    static Path directory;
 
     static Stream<Arguments> programs() {
-        Stream<Arguments> all =
-                Stream.of("held", "future", "forgotten", "renewals", "waits", "working", "lost", "exit")
-                        .map(program -> Arguments.of(program, "redis"));
+        Stream<Arguments> all = Stream.of("held", "future", "forgotten", "renewals", "waits", "working", "lost", "exit")
+                .map(program -> Arguments.of(program, "redis"));
         Stream<Arguments> elsewhere =
-                Stream.of("file", "mongodb", "zookeeper")
-                        .map(backend -> Arguments.of("waits", backend));
+                Stream.of("file", "mongodb", "zookeeper").map(backend -> Arguments.of("waits", backend));
         return Stream.concat(all, elsewhere);
     }
 
@@ -97,8 +96,7 @@ class ExitTest {
         String classPath = System.getProperty("java.class.path");
         String[] program = {name, Support.url("redis", directory), "a"};
         List<String> small = List.of("-Xmx16m", "-XX:-UseTLAB");
-        try (Support.Program jvm =
-                new Support.Program(classPath, small, "dev.fencelock.Programs", program)) {
+        try (Support.Program jvm = new Support.Program(classPath, small, "dev.fencelock.Programs", program)) {
             // `end` comes first, because it shows the errors of the program.
             assertEquals("recovered", jvm.end(0).split("\n")[0]);
         }
@@ -158,10 +156,9 @@ class ExitTest {
     void allThreadsOfTheLibraryAreDaemons() throws Exception {
         try (Fencelock client = Fencelock.connect("memory:")) {
             client.lock("a").acquire().lost().cancel(true);
-            List<Thread> ours =
-                    Thread.getAllStackTraces().keySet().stream()
-                            .filter(thread -> thread.getName().startsWith("fencelock"))
-                            .toList();
+            List<Thread> ours = Thread.getAllStackTraces().keySet().stream()
+                    .filter(thread -> thread.getName().startsWith("fencelock"))
+                    .toList();
             assertTrue(!ours.isEmpty());
             assertTrue(ours.stream().allMatch(Thread::isDaemon));
         }

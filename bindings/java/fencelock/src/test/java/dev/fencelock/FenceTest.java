@@ -39,19 +39,17 @@ class FenceTest {
 
     /** Writes the fence, reads the stock and releases the lock. The transaction stays open. */
     private int fenceAndRead(Connection connection) throws SQLException {
-        Fence.Body<Integer, RuntimeException> body =
-                fence -> {
-                    fence.write(Session.of(connection), Start.OWN);
-                    return Shop.stock(connection);
-                };
+        Fence.Body<Integer, RuntimeException> body = fence -> {
+            fence.write(Session.of(connection), Start.OWN);
+            return Shop.stock(connection);
+        };
         return Fence.run(lock, DEFAULTS, body);
     }
 
     private static boolean isWaitingAtRow(Connection observer) throws SQLException {
-        String sql =
-                "SELECT 1 FROM information_schema.processlist"
-                        + " WHERE db = DATABASE() AND info LIKE '%INSERT INTO fencelock_fence%'"
-                        + " AND id <> CONNECTION_ID()";
+        String sql = "SELECT 1 FROM information_schema.processlist"
+                + " WHERE db = DATABASE() AND info LIKE '%INSERT INTO fencelock_fence%'"
+                + " AND id <> CONNECTION_ID()";
         try (Statement statement = observer.createStatement();
                 ResultSet rows = statement.executeQuery(sql)) {
             return rows.next();
@@ -93,13 +91,12 @@ class FenceTest {
                 Connection earlier = begin(shop);
                 Connection later = begin(shop)) {
             fenceAndRead(earlier);
-            Fence.Body<Long, InterruptedException> body =
-                    fence -> {
-                        Thread.sleep(timeout.toMillis());
-                        long start = System.nanoTime();
-                        assertThrows(LockTimeoutException.class, () -> fence.write(Session.of(later), Start.JOINED));
-                        return System.nanoTime() - start;
-                    };
+            Fence.Body<Long, InterruptedException> body = fence -> {
+                Thread.sleep(timeout.toMillis());
+                long start = System.nanoTime();
+                assertThrows(LockTimeoutException.class, () -> fence.write(Session.of(later), Start.JOINED));
+                return System.nanoTime() - start;
+            };
             assertTrue(Fence.run(lock, DEFAULTS.timeout(timeout), body) < timeout.toNanos());
         }
     }

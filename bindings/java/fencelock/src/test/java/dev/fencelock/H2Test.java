@@ -44,13 +44,12 @@ class H2Test {
     @Test
     void g11_aRollbackToASavepointBeforeANestedFencePreventsTheCommit() throws Exception {
         NamedLock inner = client.lock("product/2");
-        TransactionBody.WithoutResult<SQLException> body =
-                connection -> {
-                    Savepoint beforeFence = connection.setSavepoint();
-                    inner.runInTransaction(shop.database, Shop::sell);
-                    connection.rollback(beforeFence);
-                    inner.runInTransaction(shop.database, Shop::sell);
-                };
+        TransactionBody.WithoutResult<SQLException> body = connection -> {
+            Savepoint beforeFence = connection.setSavepoint();
+            inner.runInTransaction(shop.database, Shop::sell);
+            connection.rollback(beforeFence);
+            inner.runInTransaction(shop.database, Shop::sell);
+        };
         assertThrows(UnfencedException.class, () -> lock.runInTransaction(shop.database, body));
         assertEquals(100, shop.stock());
     }
@@ -59,30 +58,25 @@ class H2Test {
     @ParameterizedTest
     @ValueSource(strings = {"READ COMMITTED", "REPEATABLE READ", "SNAPSHOT", "SERIALIZABLE"})
     void g11_aHolderThatHasWaitedAtTheRowSeesTheEarlierCommit(String level) throws Exception {
-        DataSource source =
-                Shop.dataSource(
-                        () -> {
-                            Connection connection = shop.database.getConnection();
-                            String set = "SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL ";
-                            Shop.run(connection, set + level);
-                            return connection;
-                        });
-        Support.ThrowingRunnable next =
-                () -> {
-                    int stock = other.lock("product/1").inTransaction(source, Shop::stock);
-                    assertEquals(99, stock);
-                };
+        DataSource source = Shop.dataSource(() -> {
+            Connection connection = shop.database.getConnection();
+            String set = "SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL ";
+            Shop.run(connection, set + level);
+            return connection;
+        });
+        Support.ThrowingRunnable next = () -> {
+            int stock = other.lock("product/1").inTransaction(source, Shop::stock);
+            assertEquals(99, stock);
+        };
         Support.Threads threads = new Support.Threads();
         RustLock held = lock.acquire();
         held.runInTransaction(source, connection -> {});
-        held.runInTransaction(
-                source,
-                connection -> {
-                    Shop.sell(connection);
-                    assertTrue(other.forceRelease("product/1"));
-                    threads.start(next);
-                    Support.awaitTrue(this::isASessionBlocked);
-                });
+        held.runInTransaction(source, connection -> {
+            Shop.sell(connection);
+            assertTrue(other.forceRelease("product/1"));
+            threads.start(next);
+            Support.awaitTrue(this::isASessionBlocked);
+        });
         threads.join(Support.HANG_TIMEOUT);
     }
 
@@ -95,24 +89,21 @@ class H2Test {
 
     @Test
     void theBodyHasTheLockTimeoutOfItsSession() throws Exception {
-        DataSource source =
-                Shop.dataSource(
-                        () -> {
-                            Connection connection = shop.database.getConnection();
-                            Shop.run(connection, "SET LOCK_TIMEOUT 12345");
-                            return connection;
-                        });
+        DataSource source = Shop.dataSource(() -> {
+            Connection connection = shop.database.getConnection();
+            Shop.run(connection, "SET LOCK_TIMEOUT 12345");
+            return connection;
+        });
         int millis = lock.inTransaction(source, connection -> number(connection, "CALL LOCK_TIMEOUT()"));
         assertEquals(12345, millis);
     }
 
     @Test
     void g11_writesAfterAnImplicitCommitAreNotCommitted() throws Exception {
-        TransactionBody.WithoutResult<SQLException> body =
-                connection -> {
-                    Shop.run(connection, "CREATE TABLE invoice (id int)");
-                    Shop.sell(connection);
-                };
+        TransactionBody.WithoutResult<SQLException> body = connection -> {
+            Shop.run(connection, "CREATE TABLE invoice (id int)");
+            Shop.sell(connection);
+        };
         assertThrows(UnfencedException.class, () -> lock.runInTransaction(shop.database, body));
         assertEquals(100, shop.stock());
     }

@@ -45,16 +45,15 @@ class JarTest {
             }
             """;
 
-    @TempDir static Path project;
+    @TempDir
+    static Path project;
 
     @BeforeAll
     static void build() throws Exception {
         assertTrue(Files.exists(JAR), JAR + " is not there; run make java");
         Path source = Files.writeString(project.resolve("Main.java"), MAIN);
         String javac = Support.java("javac");
-        String[] command = {
-            javac, "-Xlint:all", "-Werror", "-cp", JAR.toString(), source.toString()
-        };
+        String[] command = {javac, "-Xlint:all", "-Werror", "-cp", JAR.toString(), source.toString()};
         assertEquals(0, Support.run(command));
     }
 
@@ -66,7 +65,8 @@ class JarTest {
             assertEquals("held: true", jvm.end(0));
         }
         try (Stream<Path> left = Files.list(temporary)) {
-            assertEquals(List.of(), left.filter(file -> !file.endsWith("hsperfdata")).toList());
+            assertEquals(
+                    List.of(), left.filter(file -> !file.endsWith("hsperfdata")).toList());
         }
     }
 
@@ -106,7 +106,8 @@ class JarTest {
         try (OutputStream file = Files.newOutputStream(bare);
                 JarOutputStream to = new JarOutputStream(file);
                 JarFile from = new JarFile(JAR.toFile())) {
-            for (JarEntry entry : from.stream().filter(found -> !found.isDirectory()).toList()) {
+            for (JarEntry entry :
+                    from.stream().filter(found -> !found.isDirectory()).toList()) {
                 try (InputStream bytes = from.getInputStream(entry)) {
                     if (entry.getName().contains("/native/")) {
                         String name = Path.of(entry.getName()).getFileName().toString();
@@ -132,8 +133,7 @@ class JarTest {
         String url = Support.url("redis", project);
         for (int i = 0; i < 2; i++) {
             URLClassLoader loader =
-                    new URLClassLoader(
-                            new URL[] {JAR.toUri().toURL()}, ClassLoader.getPlatformClassLoader());
+                    new URLClassLoader(new URL[] {JAR.toUri().toURL()}, ClassLoader.getPlatformClassLoader());
             Class<?> type = loader.loadClass("dev.fencelock.Fencelock");
             clients.add(type.getMethod("connect", String.class).invoke(null, url));
         }
@@ -150,25 +150,22 @@ class JarTest {
 
     @Test
     void worksOnJava8() throws Exception {
-        Process tools =
-                new ProcessBuilder("../../../tests/scripts/tools.sh", "jdk", "8")
-                        .redirectError(ProcessBuilder.Redirect.INHERIT)
-                        .start();
+        Process tools = new ProcessBuilder("../../../tests/scripts/tools.sh", "jdk", "8")
+                .redirectError(ProcessBuilder.Redirect.INHERIT)
+                .start();
         String java = tools.inputReader().readLine();
         assertEquals(0, tools.waitFor());
         // The optional dependencies and a database driver, but not this module's class folders.
-        String classPath =
-                Stream.of(System.getProperty("java.class.path").split(File.pathSeparator))
-                        .filter(entry -> entry.matches(".*(micrometer|opentelemetry|sqlite).*\\.jar"))
-                        .reduce(project + File.pathSeparator + JAR, (all, jar) -> all + File.pathSeparator + jar);
+        String classPath = Stream.of(System.getProperty("java.class.path").split(File.pathSeparator))
+                .filter(entry -> entry.matches(".*(micrometer|opentelemetry|sqlite).*\\.jar"))
+                .reduce(project + File.pathSeparator + JAR, (all, jar) -> all + File.pathSeparator + jar);
         String source = "src/test/resources/OnJava8.java";
         assertEquals(0, Support.run(java + "c", "-cp", classPath, "-d", project.toString(), source));
 
         String url = Support.url("redis", project);
         String database = "jdbc:sqlite:" + project.resolve("shop.db");
         try (Fencelock client = Fencelock.connect(url);
-                Support.Program jvm =
-                        new Support.Program(List.of(java, "-cp", classPath, "OnJava8", url, database))) {
+                Support.Program jvm = new Support.Program(List.of(java, "-cp", classPath, "OnJava8", url, database))) {
             assertTrue(jvm.process.waitFor(60, TimeUnit.SECONDS), "it hangs");
             assertEquals(
                     """
@@ -192,10 +189,8 @@ class JarTest {
     void hasAModuleNameAndOneLibraryForEachPlatform() throws Exception {
         try (JarFile jar = new JarFile(JAR.toFile())) {
             Map<Object, Object> manifest = jar.getManifest().getMainAttributes();
-            assertEquals(
-                    "dev.fencelock", manifest.get(new Attributes.Name("Automatic-Module-Name")));
-            assertTrue(
-                    jar.stream().anyMatch(entry -> entry.getName().startsWith("dev/fencelock/native/")));
+            assertEquals("dev.fencelock", manifest.get(new Attributes.Name("Automatic-Module-Name")));
+            assertTrue(jar.stream().anyMatch(entry -> entry.getName().startsWith("dev/fencelock/native/")));
         }
     }
 }

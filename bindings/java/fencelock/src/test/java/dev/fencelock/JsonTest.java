@@ -22,26 +22,34 @@ import org.junit.jupiter.api.Test;
 /** Every field of the model that all bindings share reaches Java. */
 class JsonTest {
     private static <T> T sample(String key, Class<T> type) throws IOException {
-        String json = new ObjectMapper().readTree(new File("../../shared/tests/model.json")).get(key).toString();
+        String json = new ObjectMapper()
+                .readTree(new File("../../shared/tests/model.json"))
+                .get(key)
+                .toString();
         return Json.read(json.getBytes(StandardCharsets.UTF_8), type);
     }
 
     @Test
     void lockInfoHasEveryField() throws IOException {
-        var expected =
-                new LockInfo(
-                        "größe/注文/🔒",
-                        State.HELD,
-                        "0123456789abcdef0123456789abcdef",
-                        9007199254740993L,
-                        ofMillis(1500),
+        var expected = new LockInfo(
+                "größe/注文/🔒",
+                State.HELD,
+                "0123456789abcdef0123456789abcdef",
+                9007199254740993L,
+                ofMillis(1500),
+                null,
+                "{\"token\":7} \\ \n\t\0",
+                List.of(new Holder(
+                        State.COOLDOWN,
+                        "holder",
+                        7L,
+                        ofMillis(0),
+                        ofMillis(5_000_000_000L),
+                        3,
                         null,
-                        "{\"token\":7} \\ \n\t\0",
-                        List.of(
-                                new Holder(
-                                        State.COOLDOWN, "holder", 7L, ofMillis(0), ofMillis(5_000_000_000L), 3, null,
-                                        "task-1", "trace-1")),
-                        List.of(new Waiter("waiter", ofMillis(20), "", "task-2", "trace-2")));
+                        "task-1",
+                        "trace-1")),
+                List.of(new Waiter("waiter", ofMillis(20), "", "task-2", "trace-2")));
         assertEquals(expected, sample("lock", LockInfo.class));
     }
 

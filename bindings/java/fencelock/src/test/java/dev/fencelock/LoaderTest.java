@@ -25,7 +25,8 @@ class LoaderTest {
     /** Even root can't create a file here. */
     private static final String UNWRITABLE = "/proc";
 
-    @TempDir Path folder;
+    @TempDir
+    Path folder;
 
     /** Calls each entry point of the library, and prints "ok" or the error. */
     static final class Main {
@@ -49,8 +50,7 @@ class LoaderTest {
     private String run(List<String> prefix, String... options) throws Exception {
         List<String> command = new ArrayList<>(prefix);
         command.addAll(
-                Support.Program.command(
-                        System.getProperty("java.class.path"), List.of(options), Main.class.getName()));
+                Support.Program.command(System.getProperty("java.class.path"), List.of(options), Main.class.getName()));
         try (Support.Program jvm = new Support.Program(command)) {
             List<String> lines = jvm.end(0).lines().toList();
             assertEquals(List.of(lines.get(0), lines.get(0), lines.get(0)), lines);
@@ -138,7 +138,8 @@ class LoaderTest {
     @Test
     @Tag("slow")
     void aJvmOnMuslLooksForItsOwnLibrary() throws Exception {
-        String loader = Files.writeString(folder.resolve("ld-musl-x86_64.so.1"), "x").toString();
+        String loader =
+                Files.writeString(folder.resolve("ld-musl-x86_64.so.1"), "x").toString();
         String classPath = System.getProperty("java.class.path");
         try (Support.Program jvm = new Support.Program(classPath, List.of(), OnMusl.class.getName(), loader)) {
             assertContains(jvm.end(0), "no native library for linux-musl-");

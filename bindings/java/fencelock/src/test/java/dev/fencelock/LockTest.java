@@ -6,7 +6,6 @@ import static org.junit.jupiter.api.Assertions.assertSame;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
 import java.util.concurrent.Callable;
@@ -16,10 +15,8 @@ import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.concurrent.locks.ReadWriteLock;
-import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.MethodSource;
 
@@ -44,16 +41,15 @@ class LockTest extends TwoClients {
         lock.lock();
         assertTrue(lock.isHeldByCurrentThread());
         assertFalse(other.lock("a").tryLock());
-        thread(
-                        () -> {
-                            assertFalse(lock.tryLock());
-                            assertFalse(lock.isHeldByCurrentThread());
-                            assertEquals(0, lock.holdCount());
-                            assertThrows(IllegalMonitorStateException.class, lock::token);
-                            assertThrows(IllegalMonitorStateException.class, lock::check);
-                            assertThrows(IllegalMonitorStateException.class, lock::lost);
-                            assertThrows(IllegalMonitorStateException.class, lock::unlock);
-                        })
+        thread(() -> {
+                    assertFalse(lock.tryLock());
+                    assertFalse(lock.isHeldByCurrentThread());
+                    assertEquals(0, lock.holdCount());
+                    assertThrows(IllegalMonitorStateException.class, lock::token);
+                    assertThrows(IllegalMonitorStateException.class, lock::check);
+                    assertThrows(IllegalMonitorStateException.class, lock::lost);
+                    assertThrows(IllegalMonitorStateException.class, lock::unlock);
+                })
                 .join(Support.HANG_TIMEOUT);
         lock.unlock();
         assertFalse(lock.isHeldByCurrentThread());
@@ -113,14 +109,12 @@ class LockTest extends TwoClients {
         NamedLock lock = open(backend);
         RustLock lease = other.lock("a").acquire();
         Support.Threads threads = new Support.Threads();
-        Thread waiter =
-                threads.start(
-                        () -> {
-                            lock.lock();
-                            assertTrue(Thread.currentThread().isInterrupted());
-                            lock.unlock();
-                            assertTrue(Thread.currentThread().isInterrupted());
-                        });
+        Thread waiter = threads.start(() -> {
+            lock.lock();
+            assertTrue(Thread.currentThread().isInterrupted());
+            lock.unlock();
+            assertTrue(Thread.currentThread().isInterrupted());
+        });
         Support.awaitQueued(other, "a", 1);
         waiter.interrupt();
         waiter.interrupt();
@@ -136,24 +130,21 @@ class LockTest extends TwoClients {
     void g7InterruptedWaitsEndAndLeaveNothing(String backend) throws Exception {
         NamedLock lock = open(backend);
         try (RustLock lease = other.lock("a").acquire()) {
-            for (Support.ThrowingRunnable wait :
-                    new Support.ThrowingRunnable[] {
-                        lock::lockInterruptibly,
-                        () -> lock.tryLock(1, TimeUnit.HOURS),
-                        () -> {
-                            assertThrows(CancelledException.class, lock::acquire);
-                            assertTrue(Thread.interrupted());
-                            throw new InterruptedException();
-                        }
-                    }) {
+            for (Support.ThrowingRunnable wait : new Support.ThrowingRunnable[] {
+                lock::lockInterruptibly,
+                () -> lock.tryLock(1, TimeUnit.HOURS),
+                () -> {
+                    assertThrows(CancelledException.class, lock::acquire);
+                    assertTrue(Thread.interrupted());
+                    throw new InterruptedException();
+                }
+            }) {
                 Support.Threads threads = new Support.Threads();
-                Thread waiter =
-                        threads.start(
-                                () -> {
-                                    assertThrows(InterruptedException.class, wait::run);
-                                    assertFalse(Thread.currentThread().isInterrupted());
-                                    assertEquals(0, lock.holdCount());
-                                });
+                Thread waiter = threads.start(() -> {
+                    assertThrows(InterruptedException.class, wait::run);
+                    assertFalse(Thread.currentThread().isInterrupted());
+                    assertEquals(0, lock.holdCount());
+                });
                 Support.awaitQueued(other, "a", 1);
                 long start = System.nanoTime();
                 waiter.interrupt();
@@ -170,9 +161,7 @@ class LockTest extends TwoClients {
     void anInterruptBeforeTheCallIsNoticed(String backend) throws Exception {
         NamedLock lock = open(backend);
         for (Support.ThrowingRunnable take :
-                new Support.ThrowingRunnable[] {
-                    lock::lockInterruptibly, () -> lock.tryLock(1, TimeUnit.SECONDS)
-                }) {
+                new Support.ThrowingRunnable[] {lock::lockInterruptibly, () -> lock.tryLock(1, TimeUnit.SECONDS)}) {
             Thread.currentThread().interrupt();
             assertThrows(InterruptedException.class, take::run);
             assertFalse(Thread.interrupted());
@@ -201,16 +190,15 @@ class LockTest extends TwoClients {
         assertTrue(lock.tryLock(Long.MIN_VALUE, TimeUnit.NANOSECONDS));
         lock.unlock();
         assertTrue(lock.tryLock(Long.MAX_VALUE, TimeUnit.DAYS), "above the maximum = clamped");
-        thread(
-                        () -> {
-                            assertFalse(lock.tryLock(0, TimeUnit.SECONDS));
-                            assertFalse(lock.tryLock(-5, TimeUnit.SECONDS));
-                            long start = System.nanoTime();
-                            assertFalse(lock.tryLock(100, TimeUnit.MILLISECONDS));
-                            assertTrue(Support.since(start).compareTo(SHORT_TIME) >= 0);
-                            Support.assertWithin(Duration.ofMillis(150), Support.since(start));
-                            assertThrows(LockTimeoutException.class, () -> lock.acquire(SHORT_TIME));
-                        })
+        thread(() -> {
+                    assertFalse(lock.tryLock(0, TimeUnit.SECONDS));
+                    assertFalse(lock.tryLock(-5, TimeUnit.SECONDS));
+                    long start = System.nanoTime();
+                    assertFalse(lock.tryLock(100, TimeUnit.MILLISECONDS));
+                    assertTrue(Support.since(start).compareTo(SHORT_TIME) >= 0);
+                    Support.assertWithin(Duration.ofMillis(150), Support.since(start));
+                    assertThrows(LockTimeoutException.class, () -> lock.acquire(SHORT_TIME));
+                })
                 .join(Support.HANG_TIMEOUT);
         Support.Threads waiter = thread(() -> assertTrue(lock.tryLock(20, TimeUnit.SECONDS)));
         Support.awaitQueued(other, "a", 1);
@@ -232,12 +220,11 @@ class LockTest extends TwoClients {
         try (RustLock outer = lock.acquire()) {
             RustLock inner = lock.tryAcquire().orElseThrow();
             assertEquals(2, lock.holdCount());
-            thread(
-                            () -> {
-                                inner.close();
-                                inner.close();
-                                inner.release();
-                            })
+            thread(() -> {
+                        inner.close();
+                        inner.close();
+                        inner.release();
+                    })
                     .join(Support.HANG_TIMEOUT);
             assertEquals(1, lock.holdCount());
             assertFalse(inner.isHeld());
@@ -341,14 +328,14 @@ class LockTest extends TwoClients {
         Duration ttl = Duration.ofMillis(300);
         NamedLock lock = client.lock("a", LockOptions.defaults().ttl(ttl).renew(false));
         long last = 0;
-        for (Support.ThrowingRunnable attempt :
-                new Support.ThrowingRunnable[] {
-                    () -> assertTrue(lock.tryLock(20, TimeUnit.SECONDS)),
-                    lock::lock,
-                    () -> Support.awaitTrue(() -> retryUntilReply(lock::tryLock)),
-                    lock::acquire,
-                    () -> Support.awaitTrue(() -> retryUntilReply(() -> lock.tryAcquire().isPresent()))
-                }) {
+        for (Support.ThrowingRunnable attempt : new Support.ThrowingRunnable[] {
+            () -> assertTrue(lock.tryLock(20, TimeUnit.SECONDS)),
+            lock::lock,
+            () -> Support.awaitTrue(() -> retryUntilReply(lock::tryLock)),
+            lock::acquire,
+            () -> Support.awaitTrue(
+                    () -> retryUntilReply(() -> lock.tryAcquire().isPresent()))
+        }) {
             attempt.run();
             assertEquals(1, lock.holdCount());
             assertTrue(Long.compareUnsigned(lock.token(), last) > 0);
@@ -372,7 +359,9 @@ class LockTest extends TwoClients {
 
     /** ZooKeeper is left out, because its session also limits {@code remaining}. */
     static List<String> withoutSessions() {
-        return Support.promptBackends().stream().filter(name -> !name.equals("zookeeper")).toList();
+        return Support.promptBackends().stream()
+                .filter(name -> !name.equals("zookeeper"))
+                .toList();
     }
 
     @ParameterizedTest
@@ -396,16 +385,13 @@ class LockTest extends TwoClients {
     @MethodSource("dev.fencelock.Support#promptBackends")
     void aBodyThatFailsOnALostLockGetsTheLossAsSuppressed(String backend) {
         NamedLock lock = open(backend);
-        IllegalStateException body =
-                assertThrows(
-                        IllegalStateException.class,
-                        () -> {
-                            try (RustLock held = lock.acquire()) {
-                                other.forceRelease("a");
-                                assertThrows(LockLostException.class, held::renew);
-                                throw new IllegalStateException("the body's");
-                            }
-                        });
+        IllegalStateException body = assertThrows(IllegalStateException.class, () -> {
+            try (RustLock held = lock.acquire()) {
+                other.forceRelease("a");
+                assertThrows(LockLostException.class, held::renew);
+                throw new IllegalStateException("the body's");
+            }
+        });
         assertEquals(LockLostException.class, body.getSuppressed()[0].getClass());
     }
 
@@ -421,19 +407,17 @@ class LockTest extends TwoClients {
         CompletableFuture<RustLock> behind = lock.acquireAsync();
         AtomicReference<Thread> ranOn = new AtomicReference<>();
         CountDownLatch never = new CountDownLatch(1);
-        behind.thenAccept(
-                ignored -> {
-                    ranOn.set(Thread.currentThread());
-                    try {
-                        never.await();
-                    } catch (InterruptedException e) {
-                        throw new IllegalStateException(e);
-                    }
-                });
-        behind.thenAccept(
-                ignored -> {
-                    throw new IllegalStateException("a callback that throws");
-                });
+        behind.thenAccept(ignored -> {
+            ranOn.set(Thread.currentThread());
+            try {
+                never.await();
+            } catch (InterruptedException e) {
+                throw new IllegalStateException(e);
+            }
+        });
+        behind.thenAccept(ignored -> {
+            throw new IllegalStateException("a callback that throws");
+        });
         Support.awaitQueued(client, "a", 3);
         assertTrue(cancelled.cancel(true));
         timed.orTimeout(1, TimeUnit.MILLISECONDS);

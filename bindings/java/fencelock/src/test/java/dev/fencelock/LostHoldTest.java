@@ -47,8 +47,18 @@ class LostHoldTest {
     @ParameterizedTest
     @ValueSource(
             strings = {
-                "isHeldByCurrentThread", "holdCount", "isLocked", "check", "renew", "lost", "lock",
-                "tryLock", "close", "isHeld", "isLost", "remaining"
+                "isHeldByCurrentThread",
+                "holdCount",
+                "isLocked",
+                "check",
+                "renew",
+                "lost",
+                "lock",
+                "tryLock",
+                "close",
+                "isHeld",
+                "isLost",
+                "remaining"
             })
     void aThreadThatHasFoundOutStartsAfreshAndItsOuterHoldStaysLost(String way) throws Exception {
         for (NamedLock kind : kinds()) {
@@ -120,13 +130,11 @@ class LostHoldTest {
     void g11_aFencedTransactionMustEndFirst() throws Exception {
         lock.lock();
         try (Shop shop = new Shop("h2")) {
-            lock.runInTransaction(
-                    shop.database,
-                    connection -> {
-                        lose(lock);
-                        assertFalse(lock.isHeldByCurrentThread());
-                        assertThrows(LockLostException.class, lock::lock);
-                    });
+            lock.runInTransaction(shop.database, connection -> {
+                lose(lock);
+                assertFalse(lock.isHeldByCurrentThread());
+                assertThrows(LockLostException.class, lock::lock);
+            });
             lock.runInTransaction(shop.database, Shop::sell);
             assertEquals(99, shop.stock());
         }
@@ -141,11 +149,10 @@ class LostHoldTest {
             Support.awaitTrue(() -> !lock.isHeldByCurrentThread());
             assertTrue(lock.tryLock(20_000, 100, MILLISECONDS));
         }
-        Support.awaitTrue(
-                () -> {
-                    System.gc();
-                    return first.get() == null;
-                });
+        Support.awaitTrue(() -> {
+            System.gc();
+            return first.get() == null;
+        });
     }
 
     @Test

@@ -58,13 +58,12 @@ final class Programs {
                 lock.lock();
                 for (int i = 0; i < 4; i++) {
                     NamedLock own = client.lock(name + "/" + i % 3);
-                    daemon(
-                            () -> {
-                                while (true) {
-                                    own.lock();
-                                    own.unlock();
-                                }
-                            });
+                    daemon(() -> {
+                        while (true) {
+                            own.lock();
+                            own.unlock();
+                        }
+                    });
                 }
                 Thread.sleep(50);
             }
@@ -84,17 +83,13 @@ final class Programs {
             }
             case "hook" -> {
                 RustLock lease = lock.acquire();
-                Runtime.getRuntime()
-                        .addShutdownHook(
-                                new Thread(
-                                        () -> {
-                                            lease.check();
-                                            lease.release();
-                                            System.out.println("unlocked");
-                                        }));
+                Runtime.getRuntime().addShutdownHook(new Thread(() -> {
+                    lease.check();
+                    lease.release();
+                    System.out.println("unlocked");
+                }));
             }
-            case "warning-in-hook" ->
-                    Runtime.getRuntime().addShutdownHook(new Thread(Programs::warnWithoutHandlers));
+            case "warning-in-hook" -> Runtime.getRuntime().addShutdownHook(new Thread(Programs::warnWithoutHandlers));
             case "stopped" -> {
                 LockOptions shortTtl = LockOptions.defaults().ttl(Duration.ofMillis(500));
                 RustLock lease = client.lock(name, shortTtl).acquire();
@@ -135,25 +130,24 @@ final class Programs {
         CountDownLatch timedOut = new CountDownLatch(1);
         Support.Threads threads = new Support.Threads();
         for (int i = 0; i < 8; i++) {
-            threads.start(
-                    () -> {
-                        while (!over.get()) {
+            threads.start(() -> {
+                while (!over.get()) {
+                    try {
+                        if (lock.tryLock(3, TimeUnit.MILLISECONDS)) {
                             try {
-                                if (lock.tryLock(3, TimeUnit.MILLISECONDS)) {
-                                    try {
-                                        Thread.sleep(1);
-                                    } finally {
-                                        lock.unlock();
-                                    }
-                                    acquired.countDown();
-                                } else {
-                                    timedOut.countDown();
-                                }
-                            } catch (OutOfMemoryError e) {
-                                // The next round may have more memory.
+                                Thread.sleep(1);
+                            } finally {
+                                lock.unlock();
                             }
+                            acquired.countDown();
+                        } else {
+                            timedOut.countDown();
                         }
-                    });
+                    } catch (OutOfMemoryError e) {
+                        // The next round may have more memory.
+                    }
+                }
+            });
         }
         // A class of the JDK or of OpenTelemetry stays unusable if it runs out of memory while it
         // initializes. So both outcomes must have happened once.
@@ -178,14 +172,13 @@ final class Programs {
     private static void exhaustMemoryAtFirstUse(Fencelock client, NamedLock lock) throws Exception {
         Support.Threads threads = new Support.Threads();
         lock.lock();
-        threads.start(
-                () -> {
-                    try {
-                        lock.acquire().release();
-                    } catch (OutOfMemoryError e) {
-                        // The lock must become free anyway.
-                    }
-                });
+        threads.start(() -> {
+            try {
+                lock.acquire().release();
+            } catch (OutOfMemoryError e) {
+                // The lock must become free anyway.
+            }
+        });
         Support.awaitQueued(client, lock.name(), 1);
         List<Object> all = new ArrayList<>(100_000);
         fillHeap(all);
@@ -225,15 +218,13 @@ final class Programs {
     }
 
     private static void daemon(Support.ThrowingRunnable work) {
-        Thread thread =
-                new Thread(
-                        () -> {
-                            try {
-                                work.run();
-                            } catch (Exception e) {
-                                throw new IllegalStateException(e);
-                            }
-                        });
+        Thread thread = new Thread(() -> {
+            try {
+                work.run();
+            } catch (Exception e) {
+                throw new IllegalStateException(e);
+            }
+        });
         thread.setDaemon(true);
         thread.start();
     }

@@ -18,10 +18,9 @@ final class RedisServer implements AutoCloseable {
     private final Process testkit;
 
     RedisServer() throws IOException {
-        testkit =
-                new ProcessBuilder(Support.variable("FENCELOCK_TEST_KIT"), "serve", "redis")
-                        .redirectError(ProcessBuilder.Redirect.INHERIT)
-                        .start();
+        testkit = new ProcessBuilder(Support.variable("FENCELOCK_TEST_KIT"), "serve", "redis")
+                .redirectError(ProcessBuilder.Redirect.INHERIT)
+                .start();
         url = testkit.inputReader().readLine();
         assertNotNull(url, "testkit could not start Redis");
     }
@@ -64,9 +63,7 @@ final class RedisServer implements AutoCloseable {
             String line = line(reply);
             assertTrue(!line.startsWith("-"), line);
             if (line.startsWith("$") && !line.startsWith("$-")) {
-                return new String(
-                        reply.readNBytes(Integer.parseInt(line.substring(1))),
-                        StandardCharsets.UTF_8);
+                return new String(reply.readNBytes(Integer.parseInt(line.substring(1))), StandardCharsets.UTF_8);
             }
             return line;
         }

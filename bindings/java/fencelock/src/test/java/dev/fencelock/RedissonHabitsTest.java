@@ -7,14 +7,11 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
 import java.util.concurrent.CopyOnWriteArrayList;
-import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.MethodSource;
 
@@ -91,7 +88,8 @@ class RedissonHabitsTest extends TwoClients {
         Native.LOG.setFilter(line -> lines.add(line.getMessage()));
         try {
             NamedLock quiet = client.lock("quiet");
-            NamedLock loud = client.lock("loud", LockOptions.defaults().ttl(Duration.ofMillis(100)).renew(false));
+            NamedLock loud = client.lock(
+                    "loud", LockOptions.defaults().ttl(Duration.ofMillis(100)).renew(false));
             assertTrue(quiet.tryLock(20, 1, SECONDS));
             quiet.lost().get(20, SECONDS);
             loud.lock();
@@ -128,7 +126,8 @@ class RedissonHabitsTest extends TwoClients {
     @Test
     void aLeaseTimeWorksBelowAMaxHold() throws Exception {
         open("memory");
-        assertTrue(client.lock("a", LockOptions.defaults().maxHold(Duration.ofHours(2))).tryLock(0, 3600, SECONDS));
+        assertTrue(client.lock("a", LockOptions.defaults().maxHold(Duration.ofHours(2)))
+                .tryLock(0, 3600, SECONDS));
         assertEquals(1, hoursLeft());
     }
 

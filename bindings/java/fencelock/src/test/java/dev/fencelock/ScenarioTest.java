@@ -96,13 +96,11 @@ class ScenarioTest {
             Shop.run(shop.database, "PRAGMA journal_mode = WAL");
         }
         Shop.run(shop.database, "UPDATE product SET stock = 1");
-        source =
-                Shop.dataSource(
-                        () -> {
-                            Connection connection = shop.database.getConnection();
-                            connection.setAutoCommit(autoCommit);
-                            return connection;
-                        });
+        source = Shop.dataSource(() -> {
+            Connection connection = shop.database.getConnection();
+            connection.setAutoCommit(autoCommit);
+            return connection;
+        });
         String outcome = SOLD_ONCE;
         try {
             run(scenario);
@@ -135,61 +133,54 @@ class ScenarioTest {
 
     private void overtakenBeforeTheFence() throws Exception {
         AtomicBoolean isFirst = new AtomicBoolean(true);
-        DataSource late =
-                Shop.dataSource(
-                        () -> {
-                            if (isFirst.getAndSet(false)) {
-                                assertTrue(rival.forceRelease(NAME));
-                                rivalTries(Support.HANG_TIMEOUT);
-                                assertEquals(1, sales.get());
-                            }
-                            return source.getConnection();
-                        });
+        DataSource late = Shop.dataSource(() -> {
+            if (isFirst.getAndSet(false)) {
+                assertTrue(rival.forceRelease(NAME));
+                rivalTries(Support.HANG_TIMEOUT);
+                assertEquals(1, sales.get());
+            }
+            return source.getConnection();
+        });
         count(lock.inTransaction(late, ScenarioTest::buy));
     }
 
     private void commitInside() throws Exception {
-        TransactionBody<Boolean, Exception> body =
-                connection -> {
-                    connection.commit();
-                    return buyWithPause(connection);
-                };
+        TransactionBody<Boolean, Exception> body = connection -> {
+            connection.commit();
+            return buyWithPause(connection);
+        };
         count(lock.inTransaction(source, body));
     }
 
     private void caughtFailureInside() throws Exception {
-        TransactionBody<Boolean, Exception> body =
-                connection -> {
-                    boolean sold = buy(connection);
-                    String duplicate = "INSERT INTO product VALUES (1, 1)";
-                    assertThrows(SQLException.class, () -> Shop.run(connection, duplicate));
-                    return sold;
-                };
+        TransactionBody<Boolean, Exception> body = connection -> {
+            boolean sold = buy(connection);
+            String duplicate = "INSERT INTO product VALUES (1, 1)";
+            assertThrows(SQLException.class, () -> Shop.run(connection, duplicate));
+            return sold;
+        };
         count(lock.inTransaction(source, body));
     }
 
     /** A data source has an open transaction inside the call of another lock. */
     private void openTransaction() throws Exception {
-        TransactionBody<Boolean, Exception> outer =
-                connection -> {
-                    Shop.stock(connection);
-                    rivalTries(SHORT_TIME);
-                    return lock.inTransaction(source, ScenarioTest::buy);
-                };
+        TransactionBody<Boolean, Exception> outer = connection -> {
+            Shop.stock(connection);
+            rivalTries(SHORT_TIME);
+            return lock.inTransaction(source, ScenarioTest::buy);
+        };
         count(client.lock("user/1").inTransaction(source, outer));
     }
 
     private void frozenHolder() throws Exception {
         List<LockTimeoutException> timeouts = new ArrayList<>();
-        lock.runInTransaction(
-                source,
-                connection -> {
-                    assertTrue(rival.forceRelease(NAME));
-                    Duration timeout = Support.QUICK ? SHORT_TIME : Duration.ofSeconds(1);
-                    long start = System.nanoTime();
-                    timeouts.addAll(rivalTries(timeout));
-                    Support.assertWithin(timeout.plusSeconds(1), Support.since(start));
-                });
+        lock.runInTransaction(source, connection -> {
+            assertTrue(rival.forceRelease(NAME));
+            Duration timeout = Support.QUICK ? SHORT_TIME : Duration.ofSeconds(1);
+            long start = System.nanoTime();
+            timeouts.addAll(rivalTries(timeout));
+            Support.assertWithin(timeout.plusSeconds(1), Support.since(start));
+        });
         if (!timeouts.isEmpty()) {
             throw timeouts.get(0);
         }
@@ -206,14 +197,13 @@ class ScenarioTest {
     private List<LockTimeoutException> rivalTries(Duration timeout) throws Exception {
         List<LockTimeoutException> timeouts = new ArrayList<>();
         Support.Threads threads = new Support.Threads();
-        threads.start(
-                () -> {
-                    try {
-                        count(rival.lock(NAME).inTransaction(source, timeout, ScenarioTest::buy));
-                    } catch (LockTimeoutException error) {
-                        timeouts.add(error);
-                    }
-                });
+        threads.start(() -> {
+            try {
+                count(rival.lock(NAME).inTransaction(source, timeout, ScenarioTest::buy));
+            } catch (LockTimeoutException error) {
+                timeouts.add(error);
+            }
+        });
         threads.join(Support.HANG_TIMEOUT);
         return timeouts;
     }

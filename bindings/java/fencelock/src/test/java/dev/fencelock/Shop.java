@@ -68,8 +68,8 @@ final class Shop implements AutoCloseable {
         URI url = URI.create(Support.server(kind));
         String path = database == null ? url.getPath() : "/" + database;
         String driver = kind.equals("pgbouncer") ? "postgresql" : kind;
-        String jdbc = "jdbc:" + driver + "://" + url.getHost() + ":" + url.getPort() + path
-                + "?user=" + url.getUserInfo();
+        String jdbc =
+                "jdbc:" + driver + "://" + url.getHost() + ":" + url.getPort() + path + "?user=" + url.getUserInfo();
         if (kind.equals("mariadb")) {
             return new MariaDbDataSource(jdbc);
         } else if (kind.equals("mysql")) {
@@ -84,11 +84,10 @@ final class Shop implements AutoCloseable {
 
     /** Returns a data source that gets each connection from this function. */
     static DataSource dataSource(Callable<Connection> connect) {
-        return (DataSource)
-                Proxy.newProxyInstance(
-                        Shop.class.getClassLoader(),
-                        new Class<?>[] {DataSource.class},
-                        (proxy, method, arguments) -> connect.call());
+        return (DataSource) Proxy.newProxyInstance(
+                Shop.class.getClassLoader(),
+                new Class<?>[] {DataSource.class},
+                (proxy, method, arguments) -> connect.call());
     }
 
     static void run(DataSource source, String sql) throws SQLException {

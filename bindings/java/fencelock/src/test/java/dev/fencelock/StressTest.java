@@ -27,13 +27,12 @@ import org.junit.jupiter.params.provider.ValueSource;
 class StressTest {
     /** The options for a server that many tests use at once. */
     private static final ClientOptions LONG_TIMEOUTS =
-            ClientOptions.defaults()
-                    .connectTimeout(Support.HANG_TIMEOUT)
-                    .requestTimeout(Support.HANG_TIMEOUT);
+            ClientOptions.defaults().connectTimeout(Support.HANG_TIMEOUT).requestTimeout(Support.HANG_TIMEOUT);
 
     private static final Duration STRESS_TIMEOUT = Duration.ofMinutes(4);
 
-    @TempDir static Path directory;
+    @TempDir
+    static Path directory;
 
     // Handles are counted for the whole process, so the count can fall when the collector frees
     // those of other tests.
@@ -51,17 +50,16 @@ class StressTest {
             long handles = TestHooks.openHandlesForTest();
             Support.Threads threads = new Support.Threads();
             for (int thread = 0; thread < 200; thread++) {
-                threads.start(
-                        () -> {
-                            for (int i = 0; i < 20; i++) {
-                                lock.lock();
-                                try {
-                                    counter++;
-                                } finally {
-                                    lock.unlock();
-                                }
-                            }
-                        });
+                threads.start(() -> {
+                    for (int i = 0; i < 20; i++) {
+                        lock.lock();
+                        try {
+                            counter++;
+                        } finally {
+                            lock.unlock();
+                        }
+                    }
+                });
             }
             threads.join(STRESS_TIMEOUT);
             assertEquals(4_000, counter);
@@ -79,21 +77,17 @@ class StressTest {
             long handles = TestHooks.openHandlesForTest();
             Support.Threads threads = new Support.Threads();
             int[] taken = new int[1];
-            List<Thread> workers =
-                    java.util.stream.IntStream.range(0, 20)
-                            .mapToObj(
-                                    number ->
-                                            threads.start(
-                                                    () -> {
-                                                        for (int i = 0; i < 15; i++) {
-                                                            if (take(lock, number % 3)) {
-                                                                counter++;
-                                                                taken[0]++;
-                                                                lock.unlock();
-                                                            }
-                                                        }
-                                                    }))
-                            .toList();
+            List<Thread> workers = java.util.stream.IntStream.range(0, 20)
+                    .mapToObj(number -> threads.start(() -> {
+                        for (int i = 0; i < 15; i++) {
+                            if (take(lock, number % 3)) {
+                                counter++;
+                                taken[0]++;
+                                lock.unlock();
+                            }
+                        }
+                    }))
+                    .toList();
             Random random = new Random(7);
             while (workers.stream().anyMatch(Thread::isAlive)) {
                 workers.get(random.nextInt(workers.size())).interrupt();
@@ -116,24 +110,21 @@ class StressTest {
     @EnabledForJreRange(min = JRE.JAVA_21)
     void waitsOfVirtualThreadsPinNoCarrier(String backend) throws Exception {
         // This method needs Java 21, and the tests are compiled for Java 17.
-        ExecutorService virtual =
-                (ExecutorService)
-                        Executors.class.getMethod("newVirtualThreadPerTaskExecutor").invoke(null);
+        ExecutorService virtual = (ExecutorService)
+                Executors.class.getMethod("newVirtualThreadPerTaskExecutor").invoke(null);
         try (Fencelock client = Fencelock.connect(Support.url(backend, directory))) {
             NamedLock lock = client.lock("a");
             lock.lock();
             List<Future<?>> waits = new ArrayList<>();
             for (int i = 0; i < 200; i++) {
-                waits.add(
-                        virtual.submit(
-                                () -> {
-                                    lock.lock();
-                                    try {
-                                        counter++;
-                                    } finally {
-                                        lock.unlock();
-                                    }
-                                }));
+                waits.add(virtual.submit(() -> {
+                    lock.lock();
+                    try {
+                        counter++;
+                    } finally {
+                        lock.unlock();
+                    }
+                }));
             }
             Support.awaitQueued(client, "a", 200);
             lock.unlock();
@@ -234,15 +225,13 @@ class StressTest {
                 }
                 System.gc();
                 sizes.add(residentKib());
-            } while (sizes.size() < 4
-                    || sizes.get(sizes.size() - 1) - sizes.get(sizes.size() - 4) > 500);
+            } while (sizes.size() < 4 || sizes.get(sizes.size() - 1) - sizes.get(sizes.size() - 4) > 500);
             // The collector frees the handles of locks. The release of a lease frees the lease's
             // own handle.
-            Support.awaitTrue(
-                    () -> {
-                        System.gc();
-                        return TestHooks.openHandlesForTest() < 100;
-                    });
+            Support.awaitTrue(() -> {
+                System.gc();
+                return TestHooks.openHandlesForTest() < 100;
+            });
         }
     }
 }

@@ -51,7 +51,8 @@ final class Support {
     }
 
     static List<String> databases() {
-        return Stream.concat(databaseServers().stream(), Stream.of("sqlite", "h2")).toList();
+        return Stream.concat(databaseServers().stream(), Stream.of("sqlite", "h2"))
+                .toList();
     }
 
     static List<String> databaseServers() {
@@ -117,11 +118,10 @@ final class Support {
     }
 
     static void awaitFree(Fencelock client, String name) throws Exception {
-        awaitTrue(
-                () -> {
-                    LockInfo info = client.inspect(name);
-                    return info.state() == LockInfo.State.FREE && info.queue().isEmpty();
-                });
+        awaitTrue(() -> {
+            LockInfo info = client.inspect(name);
+            return info.state() == LockInfo.State.FREE && info.queue().isEmpty();
+        });
     }
 
     static Duration since(long start) {
@@ -167,15 +167,13 @@ final class Support {
         private final List<Throwable> failed = Collections.synchronizedList(new ArrayList<>());
 
         Thread start(ThrowingRunnable work) {
-            Thread thread =
-                    new Thread(
-                            () -> {
-                                try {
-                                    work.run();
-                                } catch (Throwable e) {
-                                    failed.add(e);
-                                }
-                            });
+            Thread thread = new Thread(() -> {
+                try {
+                    work.run();
+                } catch (Throwable e) {
+                    failed.add(e);
+                }
+            });
             threads.add(thread);
             thread.start();
             return thread;
@@ -205,8 +203,7 @@ final class Support {
             this(System.getProperty("java.class.path"), List.of(), "dev.fencelock.Programs", arguments);
         }
 
-        Program(String classPath, List<String> options, String main, String... arguments)
-                throws IOException {
+        Program(String classPath, List<String> options, String main, String... arguments) throws IOException {
             this(command(classPath, options, main, arguments));
         }
 
@@ -217,8 +214,7 @@ final class Support {
             output = process.inputReader(StandardCharsets.UTF_8);
         }
 
-        static List<String> command(
-                String classPath, List<String> options, String main, String... arguments) {
+        static List<String> command(String classPath, List<String> options, String main, String... arguments) {
             List<String> command = new ArrayList<>();
             command.add(java("java"));
             // The JVM starts faster with these options, and the tests start many.
@@ -251,12 +247,11 @@ final class Support {
             // JUnit's timeout can't end a read from a program that hangs.
             CompletableFuture.delayedExecutor(3, TimeUnit.MINUTES).execute(this::close);
             String rest = String.join("\n", output.lines().toList());
-            String errors =
-                    String.join(
-                            "\n",
-                            new BufferedReader(new InputStreamReader(process.getErrorStream()))
-                                    .lines()
-                                    .toList());
+            String errors = String.join(
+                    "\n",
+                    new BufferedReader(new InputStreamReader(process.getErrorStream()))
+                            .lines()
+                            .toList());
             assertTrue(process.waitFor(HANG_TIMEOUT.toSeconds(), TimeUnit.SECONDS), "it hangs");
             assertEquals("", errors);
             assertEquals(code, process.exitValue());

@@ -44,13 +44,11 @@ class TransactionBodyTest {
     /** Opens a shop whose transactions let a new name join. */
     private void openReadCommitted(String kind) throws SQLException {
         open(kind);
-        source =
-                Shop.dataSource(
-                        () -> {
-                            Connection connection = shop.database.getConnection();
-                            connection.setTransactionIsolation(Connection.TRANSACTION_READ_COMMITTED);
-                            return connection;
-                        });
+        source = Shop.dataSource(() -> {
+            Connection connection = shop.database.getConnection();
+            connection.setTransactionIsolation(Connection.TRANSACTION_READ_COMMITTED);
+            return connection;
+        });
     }
 
     private void run(TransactionBody.WithoutResult<Exception> body) throws Exception {
@@ -87,14 +85,12 @@ class TransactionBodyTest {
     @MethodSource(DATABASES)
     void g11_aBodyThatIsOvertakenAfterItsOwnCommitStoresNothingMore(String kind) throws Exception {
         open(kind);
-        fails(
-                UnfencedException.class,
-                connection -> {
-                    Shop.sell(connection);
-                    connection.commit();
-                    overtake("outer");
-                    Shop.sell(connection);
-                });
+        fails(UnfencedException.class, connection -> {
+            Shop.sell(connection);
+            connection.commit();
+            overtake("outer");
+            Shop.sell(connection);
+        });
         assertEquals(98, shop.stock());
     }
 
@@ -102,12 +98,10 @@ class TransactionBodyTest {
     @MethodSource(DATABASES)
     void g11_writesAfterARollbackAreNotCommitted(String kind) throws Exception {
         open(kind);
-        fails(
-                UnfencedException.class,
-                connection -> {
-                    connection.rollback();
-                    Shop.sell(connection);
-                });
+        fails(UnfencedException.class, connection -> {
+            connection.rollback();
+            Shop.sell(connection);
+        });
         assertEquals(100, shop.stock());
     }
 
@@ -125,23 +119,21 @@ class TransactionBodyTest {
     @MethodSource(DATABASES)
     void g11_aNestedCallJoinsAndKeepsItsLockUntilTheOuterCommit(String kind) throws Exception {
         openReadCommitted(kind);
-        run(
-                connection -> {
-                    assertSame(connection, inner.inTransaction(source, joined -> joined));
-                    inner.runInTransaction(source, Shop::sell);
-                    assertFalse(isFree("inner"));
-                    assertTrue(other.forceRelease("inner"));
-                    Support.Threads threads = new Support.Threads();
-                    threads.start(() -> assertBlocked("inner"));
-                    threads.join(Support.HANG_TIMEOUT);
-                });
+        run(connection -> {
+            assertSame(connection, inner.inTransaction(source, joined -> joined));
+            inner.runInTransaction(source, Shop::sell);
+            assertFalse(isFree("inner"));
+            assertTrue(other.forceRelease("inner"));
+            Support.Threads threads = new Support.Threads();
+            threads.start(() -> assertBlocked("inner"));
+            threads.join(Support.HANG_TIMEOUT);
+        });
         assertEquals(99, shop.stock());
     }
 
     private void assertBlocked(String name) {
-        assertThrows(
-                LockTimeoutException.class,
-                () -> other.lock(name).runInTransaction(source, Duration.ZERO, connection -> {}));
+        assertThrows(LockTimeoutException.class, () -> other.lock(name)
+                .runInTransaction(source, Duration.ZERO, connection -> {}));
     }
 
     @ParameterizedTest
@@ -149,13 +141,11 @@ class TransactionBodyTest {
     void theSameNameAgainIsAReentry(String kind) throws Exception {
         open(kind);
         try (RustLock held = lock.acquire()) {
-            held.runInTransaction(
-                    source,
-                    connection -> {
-                        Shop.sell(connection);
-                        lock.runInTransaction(source, Shop::sell);
-                        held.runInTransaction(source, Shop::sell);
-                    });
+            held.runInTransaction(source, connection -> {
+                Shop.sell(connection);
+                lock.runInTransaction(source, Shop::sell);
+                held.runInTransaction(source, Shop::sell);
+            });
         }
         assertEquals(97, shop.stock());
     }
@@ -164,11 +154,10 @@ class TransactionBodyTest {
     void aNestedCallNeverWaitsForANameOfTheOuterCall() throws Exception {
         open("h2");
         NamedLock both = other.lockAll(List.of("inner", "outer"));
-        run(
-                connection -> {
-                    other.lock("outer").runInTransaction(source, Shop::sell);
-                    assertThrows(InvalidArgumentException.class, () -> both.runInTransaction(source, Shop::sell));
-                });
+        run(connection -> {
+            other.lock("outer").runInTransaction(source, Shop::sell);
+            assertThrows(InvalidArgumentException.class, () -> both.runInTransaction(source, Shop::sell));
+        });
         assertEquals(99, shop.stock());
     }
 
@@ -185,15 +174,13 @@ class TransactionBodyTest {
     @Test
     void aNestedCallWhoseExceptionIsCaughtRollsEverythingBack() throws Exception {
         open("sqlite");
-        TransactionBody.WithoutResult<IOException> halfDone =
-                connection -> {
-                    Shop.sell(connection);
-                    throw new IOException("no paper for the invoice");
-                };
-        SQLException error =
-                fails(
-                        SQLTransactionRollbackException.class,
-                        outer -> assertThrows(IOException.class, () -> inner.runInTransaction(source, halfDone)));
+        TransactionBody.WithoutResult<IOException> halfDone = connection -> {
+            Shop.sell(connection);
+            throw new IOException("no paper for the invoice");
+        };
+        SQLException error = fails(
+                SQLTransactionRollbackException.class,
+                outer -> assertThrows(IOException.class, () -> inner.runInTransaction(source, halfDone)));
         assertEquals("no paper for the invoice", error.getCause().getMessage());
         assertEquals(100, shop.stock());
     }
@@ -204,12 +191,10 @@ class TransactionBodyTest {
         openReadCommitted(kind);
         inner.runInTransaction(source, connection -> {});
         Shop.run(source, "UPDATE fencelock_fence SET token = 9000000000000000000");
-        fails(
-                LockLostException.class,
-                connection -> {
-                    assertThrows(LockLostException.class, () -> inner.runInTransaction(source, Shop::sell));
-                    Shop.sell(connection);
-                });
+        fails(LockLostException.class, connection -> {
+            assertThrows(LockLostException.class, () -> inner.runInTransaction(source, Shop::sell));
+            Shop.sell(connection);
+        });
         assertEquals(100, shop.stock());
     }
 
@@ -217,13 +202,11 @@ class TransactionBodyTest {
     void theOuterBodyContinuesIfANestedLockIsTaken() throws Exception {
         open("postgresql");
         try (RustLock taken = other.acquire("inner")) {
-            run(
-                    connection -> {
-                        Shop.sell(connection);
-                        assertThrows(
-                                LockTimeoutException.class,
-                                () -> inner.runInTransaction(source, Duration.ZERO, Shop::sell));
-                    });
+            run(connection -> {
+                Shop.sell(connection);
+                assertThrows(
+                        LockTimeoutException.class, () -> inner.runInTransaction(source, Duration.ZERO, Shop::sell));
+            });
         }
         assertEquals(99, shop.stock());
     }
@@ -238,12 +221,11 @@ class TransactionBodyTest {
         rivals.setTransactionMode(mode);
         rivals.setBusyTimeout(100);
         Support.Threads threads = new Support.Threads();
-        run(
-                connection -> {
-                    threads.start(() -> other.lock("inner").runInTransaction(rivals, Shop::sell));
-                    Support.awaitTrue(() -> !isFree("inner"));
-                    inner.runInTransaction(source, Support.HANG_TIMEOUT, Shop::sell);
-                });
+        run(connection -> {
+            threads.start(() -> other.lock("inner").runInTransaction(rivals, Shop::sell));
+            Support.awaitTrue(() -> !isFree("inner"));
+            inner.runInTransaction(source, Support.HANG_TIMEOUT, Shop::sell);
+        });
         threads.join(Support.HANG_TIMEOUT);
         assertEquals(98, shop.stock());
     }

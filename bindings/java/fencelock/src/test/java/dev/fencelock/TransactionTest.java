@@ -58,24 +58,20 @@ class TransactionTest {
 
     /** Returns a data source that does some work before it returns a connection. */
     private static DataSource before(DataSource source, Support.ThrowingRunnable work) {
-        return Shop.dataSource(
-                () -> {
-                    work.run();
-                    return source.getConnection();
-                });
+        return Shop.dataSource(() -> {
+            work.run();
+            return source.getConnection();
+        });
     }
 
     @ParameterizedTest
     @MethodSource("dev.fencelock.Support#databases")
     void theLockIsHeldUntilAfterTheCommit(String kind) throws Exception {
-        int left =
-                lock.inTransaction(
-                        open(kind),
-                        connection -> {
-                            Shop.sell(connection);
-                            assertTrue(other.lock("product/1").tryAcquire().isEmpty());
-                            return Shop.stock(connection);
-                        });
+        int left = lock.inTransaction(open(kind), connection -> {
+            Shop.sell(connection);
+            assertTrue(other.lock("product/1").tryAcquire().isEmpty());
+            return Shop.stock(connection);
+        });
         assertEquals(99, left);
         assertEquals(LockInfo.State.FREE, other.inspect("product/1").state());
         assertEquals(99, shop.stock());
@@ -85,16 +81,12 @@ class TransactionTest {
     @MethodSource("dev.fencelock.Support#databases")
     void aBodyThatThrowsWritesNothing(String kind) throws Exception {
         DataSource source = open(kind);
-        IOException error =
-                assertThrows(
-                        IOException.class,
-                        () ->
-                                lock.runInTransaction(
-                                        source,
-                                        connection -> {
-                                            Shop.sell(connection);
-                                            throw new IOException("no paper for the invoice");
-                                        }));
+        IOException error = assertThrows(
+                IOException.class,
+                () -> lock.runInTransaction(source, connection -> {
+                    Shop.sell(connection);
+                    throw new IOException("no paper for the invoice");
+                }));
         assertEquals("no paper for the invoice", error.getMessage());
         assertEquals(100, shop.stock());
     }
@@ -136,10 +128,10 @@ class TransactionTest {
     }
 
     private static Connection ignoringSetAutoCommit(Connection connection) {
-        InvocationHandler handler =
-                (self, method, arguments) ->
-                        method.getName().equals("setAutoCommit") ? null : method.invoke(connection, arguments);
-        return (Connection) Proxy.newProxyInstance(Shop.class.getClassLoader(), new Class<?>[] {Connection.class}, handler);
+        InvocationHandler handler = (self, method, arguments) ->
+                method.getName().equals("setAutoCommit") ? null : method.invoke(connection, arguments);
+        return (Connection)
+                Proxy.newProxyInstance(Shop.class.getClassLoader(), new Class<?>[] {Connection.class}, handler);
     }
 
     @Test
@@ -160,8 +152,7 @@ class TransactionTest {
             // This simulates a newer holder, which the current one has not noticed yet.
             Shop.run(source, "UPDATE fencelock_fence SET token = token + 1");
             LockLostException error =
-                    assertThrows(
-                            LockLostException.class, () -> held.runInTransaction(source, Shop::sell));
+                    assertThrows(LockLostException.class, () -> held.runInTransaction(source, Shop::sell));
             assertTrue(error.getMessage().contains("another holder has been in the database"));
             assertInstanceOf(SQLException.class, error.getCause());
         }
@@ -173,24 +164,18 @@ class TransactionTest {
     void aHolderThatWasOvertakenBeforeItsFirstStatementRetries(String kind) throws Exception {
         DataSource source = open(kind);
         AtomicInteger attempts = new AtomicInteger();
-        DataSource late =
-                before(
-                        source,
-                        () -> {
-                            if (attempts.incrementAndGet() == 1) {
-                                overtake(source);
-                            }
-                        });
+        DataSource late = before(source, () -> {
+            if (attempts.incrementAndGet() == 1) {
+                overtake(source);
+            }
+        });
         AtomicInteger bodies = new AtomicInteger();
-        int read =
-                lock.inTransaction(
-                        late,
-                        connection -> {
-                            bodies.incrementAndGet();
-                            int stock = Shop.stock(connection);
-                            Shop.sell(connection);
-                            return stock;
-                        });
+        int read = lock.inTransaction(late, connection -> {
+            bodies.incrementAndGet();
+            int stock = Shop.stock(connection);
+            Shop.sell(connection);
+            return stock;
+        });
         assertEquals(99, read);
         assertEquals(98, shop.stock());
         assertEquals(2, attempts.get());
@@ -202,15 +187,12 @@ class TransactionTest {
     void anOvertakenHolderRetriesOnceEvenWithAZeroTimeout() throws Exception {
         DataSource source = open("postgresql");
         AtomicInteger attempts = new AtomicInteger();
-        DataSource late =
-                before(
-                        source,
-                        () -> {
-                            if (attempts.incrementAndGet() == 1) {
-                                overtake(source);
-                                Support.awaitFree(other, "product/1");
-                            }
-                        });
+        DataSource late = before(source, () -> {
+            if (attempts.incrementAndGet() == 1) {
+                overtake(source);
+                Support.awaitFree(other, "product/1");
+            }
+        });
         lock.runInTransaction(late, Duration.ZERO, Shop::sell);
         assertEquals(98, shop.stock());
         assertEquals(2, attempts.get());
@@ -223,8 +205,7 @@ class TransactionTest {
         try (RustLock held = lock.acquire()) {
             held.runInTransaction(source, Shop::sell);
             Shop.run(source, "UPDATE fencelock_fence SET token = token + 1");
-            assertThrows(
-                    LockLostException.class, () -> lock.runInTransaction(source, SHORT_TIME, Shop::sell));
+            assertThrows(LockLostException.class, () -> lock.runInTransaction(source, SHORT_TIME, Shop::sell));
         }
         assertEquals(99, shop.stock());
     }
@@ -233,8 +214,10 @@ class TransactionTest {
     @Test
     void aSerializationFailureBeforeTheBodyIsRetried() throws Exception {
         DataSource source = open("postgresql");
-        Shop.run(source, "ALTER ROLE shop IN DATABASE " + database(source)
-                + " SET default_transaction_isolation = 'repeatable read'");
+        Shop.run(
+                source,
+                "ALTER ROLE shop IN DATABASE " + database(source)
+                        + " SET default_transaction_isolation = 'repeatable read'");
         CountDownLatch commit = new CountDownLatch(1);
         Support.Threads threads = new Support.Threads();
         lock.runInTransaction(source, connection -> {});
@@ -242,16 +225,14 @@ class TransactionTest {
             earlier.setAutoCommit(false);
             Shop.run(earlier, "UPDATE fencelock_fence SET token = token");
             Shop.sell(earlier);
-            threads.start(
-                    () -> {
-                        int stock = lock.inTransaction(source, Shop::stock);
-                        assertEquals(99, stock);
-                    });
-            threads.start(
-                    () -> {
-                        commit.await();
-                        earlier.commit();
-                    });
+            threads.start(() -> {
+                int stock = lock.inTransaction(source, Shop::stock);
+                assertEquals(99, stock);
+            });
+            threads.start(() -> {
+                commit.await();
+                earlier.commit();
+            });
             Support.awaitTrue(() -> waiting(source) == 1);
             commit.countDown();
             threads.join(Support.HANG_TIMEOUT);
@@ -278,14 +259,12 @@ class TransactionTest {
     @MethodSource("dev.fencelock.Support#databases")
     void anEarlierTransactionThatStaysOpenIsATimeout(String kind) throws Exception {
         DataSource source = open(kind);
-        lock.runInTransaction(
-                source,
-                connection -> {
-                    other.forceRelease("product/1");
-                    Support.Threads threads = new Support.Threads();
-                    threads.start(() -> assertTimesOut(source));
-                    join(threads);
-                });
+        lock.runInTransaction(source, connection -> {
+            other.forceRelease("product/1");
+            Support.Threads threads = new Support.Threads();
+            threads.start(() -> assertTimesOut(source));
+            join(threads);
+        });
     }
 
     @Test
@@ -294,23 +273,19 @@ class TransactionTest {
         DataSource source = open("postgresql");
         Shop.run(source, "ALTER ROLE shop IN DATABASE " + database(source) + " SET lock_timeout = 50");
         Support.Threads threads = new Support.Threads();
-        lock.runInTransaction(
-                source,
-                connection -> {
-                    other.forceRelease("product/1");
-                    threads.start(() -> other.lock("product/1").runInTransaction(source, Shop::sell));
-                    Support.awaitTrue(() -> waiting(source) == 1);
-                    Thread.sleep(SHORT_TIME.toMillis());
-                });
+        lock.runInTransaction(source, connection -> {
+            other.forceRelease("product/1");
+            threads.start(() -> other.lock("product/1").runInTransaction(source, Shop::sell));
+            Support.awaitTrue(() -> waiting(source) == 1);
+            Thread.sleep(SHORT_TIME.toMillis());
+        });
         threads.join(Support.HANG_TIMEOUT);
         assertEquals(99, shop.stock());
     }
 
     private void assertTimesOut(DataSource source) {
-        LockTimeoutException error =
-                assertThrows(
-                        LockTimeoutException.class,
-                        () -> other.lock("product/1").runInTransaction(source, SHORT_TIME, Shop::sell));
+        LockTimeoutException error = assertThrows(LockTimeoutException.class, () -> other.lock("product/1")
+                .runInTransaction(source, SHORT_TIME, Shop::sell));
         assertTrue(error.getMessage().contains("is still open in"), error.getMessage());
         NamedLock limited = other.lock("product/1", LockOptions.defaults().timeout(SHORT_TIME));
         assertThrows(LockTimeoutException.class, () -> limited.runInTransaction(source, Shop::sell));
@@ -332,9 +307,7 @@ class TransactionTest {
         Support.awaitFree(other, "product/1");
         Shop.run(source, "UPDATE fencelock_fence SET token = 9000000000000000000");
         ConflictException error =
-                assertThrows(
-                        ConflictException.class,
-                        () -> lock.runInTransaction(source, SHORT_TIME, Shop::sell));
+                assertThrows(ConflictException.class, () -> lock.runInTransaction(source, SHORT_TIME, Shop::sell));
         assertTrue(error.getMessage().contains("seen the token 9000000000000000000"));
         assertEquals(100, shop.stock());
     }
@@ -356,16 +329,12 @@ class TransactionTest {
     void aFailedSerializationInTheBodyIsTheCallersError() throws Exception {
         DataSource source = open("postgresql");
         AtomicInteger bodies = new AtomicInteger();
-        SQLException error =
-                assertThrows(
-                        SQLException.class,
-                        () ->
-                                lock.runInTransaction(
-                                        source,
-                                        connection -> {
-                                            bodies.incrementAndGet();
-                                            throw new SQLException("could not serialize", "40001");
-                                        }));
+        SQLException error = assertThrows(
+                SQLException.class,
+                () -> lock.runInTransaction(source, connection -> {
+                    bodies.incrementAndGet();
+                    throw new SQLException("could not serialize", "40001");
+                }));
         assertEquals("40001", error.getSQLState());
         assertEquals(1, bodies.get());
     }
@@ -375,17 +344,14 @@ class TransactionTest {
         DataSource source = open("postgresql");
         assertThrows(
                 SQLException.class,
-                () ->
-                        lock.runInTransaction(
-                                source,
-                                connection -> {
-                                    Shop.sell(connection);
-                                    Shop.run(
-                                            source,
-                                            "SELECT pg_terminate_backend(pid) FROM pg_stat_activity"
-                                                    + " WHERE datname = current_database()"
-                                                    + " AND pid <> pg_backend_pid()");
-                                }));
+                () -> lock.runInTransaction(source, connection -> {
+                    Shop.sell(connection);
+                    Shop.run(
+                            source,
+                            "SELECT pg_terminate_backend(pid) FROM pg_stat_activity"
+                                    + " WHERE datname = current_database()"
+                                    + " AND pid <> pg_backend_pid()");
+                }));
         assertEquals(100, shop.stock());
     }
 
@@ -395,8 +361,7 @@ class TransactionTest {
         DataSource source = open(kind);
         Shop.run(source, "DROP TABLE fencelock_fence");
         UnsupportedException error =
-                assertThrows(
-                        UnsupportedException.class, () -> lock.runInTransaction(source, Shop::sell));
+                assertThrows(UnsupportedException.class, () -> lock.runInTransaction(source, Shop::sell));
         String create = Fence.createTable(kind).replaceAll("\\s+", " ");
         assertTrue(error.getMessage().endsWith(create), error.getMessage());
     }
@@ -405,19 +370,13 @@ class TransactionTest {
     @Test
     void aCommitThatWouldRollBackQuietlyThrows() throws Exception {
         DataSource source = open("postgresql");
-        UnfencedException error =
-                assertThrows(
-                        UnfencedException.class,
-                        () ->
-                                lock.runInTransaction(
-                                        source,
-                                        connection -> {
-                                            Shop.sell(connection);
-                                            String twice = "INSERT INTO product VALUES (1, 1)";
-                                            assertThrows(
-                                                    SQLException.class,
-                                                    () -> Shop.run(connection, twice));
-                                        }));
+        UnfencedException error = assertThrows(
+                UnfencedException.class,
+                () -> lock.runInTransaction(source, connection -> {
+                    Shop.sell(connection);
+                    String twice = "INSERT INTO product VALUES (1, 1)";
+                    assertThrows(SQLException.class, () -> Shop.run(connection, twice));
+                }));
         assertTrue(error.getMessage().contains("a statement failed"), error.getMessage());
         assertEquals(100, shop.stock());
     }
@@ -438,17 +397,15 @@ class TransactionTest {
             Shop.run(rival, "INSERT INTO product SELECT seq, 0 FROM seq_10_to_99");
             Shop.run(rival, "UPDATE product SET stock = 0 WHERE id = 1");
             String second = "UPDATE product SET stock = 0 WHERE id = 2";
-            TransactionBody.WithoutResult<Exception> body =
-                    connection -> {
-                        Shop.run(connection, second);
-                        threads.start(() -> Shop.run(rival, second));
-                        assertThrows(SQLException.class, () -> Shop.sell(connection));
-                        threads.join(Support.HANG_TIMEOUT);
-                        rival.rollback();
-                        Shop.sell(connection);
-                    };
-            UnfencedException error =
-                    assertThrows(UnfencedException.class, () -> lock.runInTransaction(source, body));
+            TransactionBody.WithoutResult<Exception> body = connection -> {
+                Shop.run(connection, second);
+                threads.start(() -> Shop.run(rival, second));
+                assertThrows(SQLException.class, () -> Shop.sell(connection));
+                threads.join(Support.HANG_TIMEOUT);
+                rival.rollback();
+                Shop.sell(connection);
+            };
+            UnfencedException error = assertThrows(UnfencedException.class, () -> lock.runInTransaction(source, body));
             assertTrue(error.getMessage().contains("ended the fenced transaction"), error.getMessage());
         }
         assertEquals(100, shop.stock());
@@ -457,13 +414,11 @@ class TransactionTest {
     @ParameterizedTest
     @MethodSource("dev.fencelock.Support#databases")
     void nothingIsThrownAfterTheCommit(String kind) throws Exception {
-        lock.runInTransaction(
-                open(kind),
-                connection -> {
-                    Shop.sell(connection);
-                    other.forceRelease("product/1");
-                    client.close();
-                });
+        lock.runInTransaction(open(kind), connection -> {
+            Shop.sell(connection);
+            other.forceRelease("product/1");
+            client.close();
+        });
         assertEquals(99, shop.stock());
     }
 
@@ -474,13 +429,10 @@ class TransactionTest {
         try (RedisServer server = new RedisServer();
                 Fencelock redis = Fencelock.connect(server.url + "?fl.request_timeout_ms=1000")) {
             long start = System.nanoTime();
-            redis.lock("product/1")
-                    .runInTransaction(
-                            source,
-                            connection -> {
-                                Shop.sell(connection);
-                                server.freeze();
-                            });
+            redis.lock("product/1").runInTransaction(source, connection -> {
+                Shop.sell(connection);
+                server.freeze();
+            });
             Support.assertWithin(Duration.ofSeconds(5), Support.since(start));
             server.thaw();
         }
@@ -492,15 +444,13 @@ class TransactionTest {
     void evictStaleEndsTheTransactionOfAFrozenHolder(String kind) throws Exception {
         DataSource source = open(kind);
         TransactionOptions evicting = TransactionOptions.defaults().evictStale(true);
-        TransactionBody.WithoutResult<Exception> frozen =
-                connection -> {
-                    Shop.sell(connection);
-                    other.forceRelease("product/1");
-                    Support.Threads threads = new Support.Threads();
-                    threads.start(
-                            () -> other.lock("product/1").runInTransaction(source, evicting, Shop::sell));
-                    threads.join(Support.HANG_TIMEOUT);
-                };
+        TransactionBody.WithoutResult<Exception> frozen = connection -> {
+            Shop.sell(connection);
+            other.forceRelease("product/1");
+            Support.Threads threads = new Support.Threads();
+            threads.start(() -> other.lock("product/1").runInTransaction(source, evicting, Shop::sell));
+            threads.join(Support.HANG_TIMEOUT);
+        };
         assertThrows(SQLException.class, () -> lock.runInTransaction(source, frozen));
         assertEquals(99, shop.stock());
     }
@@ -523,8 +473,7 @@ class TransactionTest {
         source.setBusyTimeout(20);
         try (Connection writer = source.getConnection()) {
             Shop.run(writer, "BEGIN IMMEDIATE");
-            assertThrows(
-                    LockTimeoutException.class, () -> lock.runInTransaction(source, SHORT_TIME, Shop::sell));
+            assertThrows(LockTimeoutException.class, () -> lock.runInTransaction(source, SHORT_TIME, Shop::sell));
         }
         lock.runInTransaction(source, Shop::sell);
         assertEquals(99, shop.stock());
@@ -532,8 +481,7 @@ class TransactionTest {
 
     @Test
     void theErrorForAnUnknownDatabaseNamesIt() {
-        UnsupportedException error =
-                assertThrows(UnsupportedException.class, () -> Fence.createTable("oracle"));
+        UnsupportedException error = assertThrows(UnsupportedException.class, () -> Fence.createTable("oracle"));
         assertTrue(error.getMessage().contains("oracle"), error.getMessage());
     }
 }

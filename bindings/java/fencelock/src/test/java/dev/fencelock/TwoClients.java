@@ -8,7 +8,9 @@ import org.junit.jupiter.api.io.TempDir;
 
 /** The set-up of tests in which two clients share a new namespace. */
 abstract class TwoClients {
-    @TempDir Path directory;
+    @TempDir
+    Path directory;
+
     Fencelock client;
     Fencelock other;
 

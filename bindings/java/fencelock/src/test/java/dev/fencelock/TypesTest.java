@@ -28,14 +28,14 @@ class TypesTest {
             }
             """;
 
-    @TempDir Path directory;
+    @TempDir
+    Path directory;
 
     /** Returns the compiler's errors for a block with this head. */
     private String errors(String head) throws Exception {
         Path source = Files.writeString(directory.resolve("Block.java"), TEMPLATE.formatted(head));
         String[] command = {
-            "-proc:none", "-cp", System.getProperty("java.class.path"),
-            "-d", directory.toString(), source.toString()
+            "-proc:none", "-cp", System.getProperty("java.class.path"), "-d", directory.toString(), source.toString()
         };
         ByteArrayOutputStream errors = new ByteArrayOutputStream();
         int code = ToolProvider.getSystemJavaCompiler().run(null, null, errors, command);

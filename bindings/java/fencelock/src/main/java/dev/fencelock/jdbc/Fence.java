@@ -153,8 +153,8 @@ public final class Fence implements AutoCloseable {
      * @throws dev.fencelock.InvalidArgumentException if others can share the lock
      * @throws CancelledException if the thread is interrupted while it waits; the lock is released
      */
-    public static <T, E extends Throwable> T run(
-            NamedLock lock, TransactionOptions options, Body<T, E> body) throws E, SQLException {
+    public static <T, E extends Throwable> T run(NamedLock lock, TransactionOptions options, Body<T, E> body)
+            throws E, SQLException {
         return new Fence(lock, options).run(body);
     }
 

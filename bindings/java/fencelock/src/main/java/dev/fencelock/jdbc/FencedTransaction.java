@@ -56,8 +56,7 @@ public final class FencedTransaction {
             NativeFence.createTable(database);
         } catch (UnsupportedException unknown) {
             String name = machine.names().iterator().next();
-            throw new UnsupportedException(
-                    "lock \"" + name + "\": " + unknown.getMessage() + ". Lock without a fence");
+            throw new UnsupportedException("lock \"" + name + "\": " + unknown.getMessage() + ". Lock without a fence");
         }
         return database;
     }

@@ -22,7 +22,8 @@ final class JdbcSession implements Fence.Session {
         DatabaseMetaData server = connection.getMetaData();
         String product = server.getDatabaseProductName().toLowerCase(Locale.ROOT);
         // MySQL's driver reports each server as MySQL.
-        boolean isMariadb = product.equals("mysql") && server.getDatabaseProductVersion().contains("MariaDB");
+        boolean isMariadb =
+                product.equals("mysql") && server.getDatabaseProductVersion().contains("MariaDB");
         return isMariadb ? "mariadb" : product;
     }
 
@@ -69,6 +70,7 @@ final class JdbcSession implements Fence.Session {
     }
 
     private static UnsupportedException unsupported(String reason) {
-        return new UnsupportedException(reason + ". Use the DataSource of the database itself, or lock without a fence");
+        return new UnsupportedException(
+                reason + ". Use the DataSource of the database itself, or lock without a fence");
     }
 }

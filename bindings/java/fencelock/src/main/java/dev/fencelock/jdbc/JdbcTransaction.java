@@ -60,8 +60,8 @@ public final class JdbcTransaction {
         return run(new Fence(held, options), source, body);
     }
 
-    private static <T, E extends Exception> T run(
-            Fence fence, DataSource source, TransactionBody<T, E> body) throws E, SQLException {
+    private static <T, E extends Exception> T run(Fence fence, DataSource source, TransactionBody<T, E> body)
+            throws E, SQLException {
         JdbcTransaction outer = OPEN.get();
         if (outer != null) {
             return outer.runNested(fence, source, body);
@@ -69,8 +69,7 @@ public final class JdbcTransaction {
         return fence.<T, E>run(acquired -> new JdbcTransaction(source).runOutermost(acquired, body));
     }
 
-    private <T, E extends Exception> T runOutermost(Fence fence, TransactionBody<T, E> body)
-            throws E, SQLException {
+    private <T, E extends Exception> T runOutermost(Fence fence, TransactionBody<T, E> body) throws E, SQLException {
         boolean hasCommitted = false;
         try {
             begin(fence);
@@ -107,8 +106,7 @@ public final class JdbcTransaction {
             throw (FencelockException) nestedFailure;
         } else if (nestedFailure != null) {
             throw new SQLTransactionRollbackException(
-                    "the body caught an exception of a nested call, so the transaction can't commit",
-                    nestedFailure);
+                    "the body caught an exception of a nested call, so the transaction can't commit", nestedFailure);
         }
         for (FencedTransaction write : writes) {
             write.verify();
@@ -116,13 +114,12 @@ public final class JdbcTransaction {
         connection.commit();
     }
 
-    private <T, E extends Exception> T runNested(
-            Fence fence, DataSource nestedSource, TransactionBody<T, E> body) throws E, SQLException {
+    private <T, E extends Exception> T runNested(Fence fence, DataSource nestedSource, TransactionBody<T, E> body)
+            throws E, SQLException {
         joined.add(fence);
         if (nestedSource != source) {
             // Both may lead to one database, where this thread would wait for itself.
-            throw cannotJoin(
-                    fence, "is on another DataSource. Pass the same DataSource, or run one after the other");
+            throw cannotJoin(fence, "is on another DataSource. Pass the same DataSource, or run one after the other");
         }
         boolean isReentry = fencedNames.containsAll(fence.names());
         if (!isReentry) {
@@ -159,14 +156,13 @@ public final class JdbcTransaction {
     /** Gives the connection back, and releases the locks of the nested calls. */
     private void close(boolean hasCommitted) {
         if (connection != null) {
-            logErrors(
-                    () -> {
-                        if (!hasCommitted) {
-                            connection.rollback();
-                        }
-                        // After a failed rollback, this would commit.
-                        connection.setAutoCommit(hadAutoCommit);
-                    });
+            logErrors(() -> {
+                if (!hasCommitted) {
+                    connection.rollback();
+                }
+                // After a failed rollback, this would commit.
+                connection.setAutoCommit(hadAutoCommit);
+            });
             logErrors(connection::close);
         }
         joined.forEach(fence -> logErrors(fence::close));

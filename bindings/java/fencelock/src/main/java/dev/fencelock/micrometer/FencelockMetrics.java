@@ -50,7 +50,8 @@ public final class FencelockMetrics implements MeterBinder {
     private int registerNewGroups(Set<String> groups, MeterRegistry registry) {
         for (Stats stats : client.stats()) {
             if (groups.add(stats.group())) {
-                new GroupMeters(this, stats.group()).register(registry, stats.waitTime().keySet());
+                new GroupMeters(this, stats.group())
+                        .register(registry, stats.waitTime().keySet());
             }
         }
         return groups.size();
@@ -84,15 +85,13 @@ public final class FencelockMetrics implements MeterBinder {
                     .register(registry);
         }
 
-        private void counter(
-                String meter, Tags tags, ToDoubleFunction<Stats> read, MeterRegistry registry) {
+        private void counter(String meter, Tags tags, ToDoubleFunction<Stats> read, MeterRegistry registry) {
             FunctionCounter.builder(meter, metrics, any -> read.applyAsDouble(currentStats()))
                     .tags(tags.and("group", name))
                     .register(registry);
         }
 
-        private void timer(
-                String meter, Tags tags, Function<Stats, Histogram> read, MeterRegistry registry) {
+        private void timer(String meter, Tags tags, Function<Stats, Histogram> read, MeterRegistry registry) {
             FunctionTimer.builder(
                             meter,
                             metrics,

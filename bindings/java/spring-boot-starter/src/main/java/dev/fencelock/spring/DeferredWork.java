@@ -14,41 +14,37 @@ import org.springframework.util.ClassUtils;
 /** Recognises results whose work can run after their method has returned. */
 final class DeferredWork {
     /** These are names, because an application may lack the libraries. */
-    private static final Set<String> TYPES =
-            new HashSet<>(
-                    Arrays.asList(
-                            "java.lang.Runnable",
-                            "java.util.concurrent.Callable",
-                            "java.util.concurrent.CompletionStage",
-                            "java.util.concurrent.Flow$Publisher",
-                            "java.util.concurrent.Future",
-                            "java.util.stream.BaseStream",
-                            "kotlin.Function",
-                            "kotlin.sequences.Sequence",
-                            "kotlinx.coroutines.Job",
-                            "kotlinx.coroutines.flow.Flow",
-                            "org.reactivestreams.Publisher",
-                            "org.springframework.web.context.request.async.DeferredResult",
-                            "org.springframework.web.context.request.async.WebAsyncTask",
-                            "org.springframework.web.servlet.mvc.method.annotation.ResponseBodyEmitter",
-                            "org.springframework.web.servlet.mvc.method.annotation.StreamingResponseBody"));
+    private static final Set<String> TYPES = new HashSet<>(Arrays.asList(
+            "java.lang.Runnable",
+            "java.util.concurrent.Callable",
+            "java.util.concurrent.CompletionStage",
+            "java.util.concurrent.Flow$Publisher",
+            "java.util.concurrent.Future",
+            "java.util.stream.BaseStream",
+            "kotlin.Function",
+            "kotlin.sequences.Sequence",
+            "kotlinx.coroutines.Job",
+            "kotlinx.coroutines.flow.Flow",
+            "org.reactivestreams.Publisher",
+            "org.springframework.web.context.request.async.DeferredResult",
+            "org.springframework.web.context.request.async.WebAsyncTask",
+            "org.springframework.web.servlet.mvc.method.annotation.ResponseBodyEmitter",
+            "org.springframework.web.servlet.mvc.method.annotation.StreamingResponseBody"));
 
     private static final boolean HAS_WEB =
             ClassUtils.isPresent("org.springframework.http.HttpEntity", DeferredWork.class.getClassLoader());
 
-    private static final ClassValue<Boolean> IS_DEFERRED =
-            new ClassValue<Boolean>() {
-                @Override
-                protected Boolean computeValue(Class<?> type) {
-                    boolean isFunction =
-                            type.isAnnotationPresent(FunctionalInterface.class)
-                                    || type.isSynthetic() && type.getName().contains("$$Lambda");
-                    // Spring Data's Streamable is a functional interface that holds loaded rows.
-                    return isFunction && !Iterable.class.isAssignableFrom(type)
-                            || LockedPointcut.supertypes(type).map(Class::getName).anyMatch(TYPES::contains)
-                            || ReactiveAdapterRegistry.getSharedInstance().getAdapter(type) != null;
-                }
-            };
+    private static final ClassValue<Boolean> IS_DEFERRED = new ClassValue<Boolean>() {
+        @Override
+        protected Boolean computeValue(Class<?> type) {
+            boolean isFunction = type.isAnnotationPresent(FunctionalInterface.class)
+                    || type.isSynthetic() && type.getName().contains("$$Lambda");
+            // Spring Data's Streamable is a functional interface that holds loaded rows.
+            return isFunction && !Iterable.class.isAssignableFrom(type)
+                    || LockedPointcut.supertypes(type).map(Class::getName).anyMatch(TYPES::contains)
+                    || ReactiveAdapterRegistry.getSharedInstance().getAdapter(type) != null;
+        }
+    };
 
     private DeferredWork() {}
 

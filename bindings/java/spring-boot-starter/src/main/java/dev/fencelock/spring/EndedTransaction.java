@@ -32,8 +32,7 @@ final class EndedTransaction implements AutoCloseable {
     /** Returns null if the thread has no such transaction. */
     static EndedTransaction suspend() {
         boolean hasEnded =
-                TransactionSynchronizationManager.isActualTransactionActive()
-                        && SpringTransaction.current() == null;
+                TransactionSynchronizationManager.isActualTransactionActive() && SpringTransaction.current() == null;
         return hasEnded ? new EndedTransaction() : null;
     }
 

@@ -45,8 +45,7 @@ public class FencelockAutoConfiguration {
     /** Enables proxies, even in applications that don't use them otherwise. */
     static final class ProxyCreator implements ImportBeanDefinitionRegistrar {
         @Override
-        public void registerBeanDefinitions(
-                AnnotationMetadata configuration, BeanDefinitionRegistry registry) {
+        public void registerBeanDefinitions(AnnotationMetadata configuration, BeanDefinitionRegistry registry) {
             AopConfigUtils.registerAutoProxyCreatorIfNecessary(registry);
         }
     }
@@ -67,12 +66,10 @@ public class FencelockAutoConfiguration {
     /** Runs the lock inside {@code @Async} and, by default, outside {@code @Transactional}. */
     @Bean
     @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
-    static DefaultPointcutAdvisor fencelockAdvisor(
-            ConfigurableListableBeanFactory beans, Environment environment) {
-        int order =
-                Binder.get(environment)
-                        .bind("fencelock.order", Integer.class)
-                        .orElse(FencelockProperties.DEFAULT_ORDER);
+    static DefaultPointcutAdvisor fencelockAdvisor(ConfigurableListableBeanFactory beans, Environment environment) {
+        int order = Binder.get(environment)
+                .bind("fencelock.order", Integer.class)
+                .orElse(FencelockProperties.DEFAULT_ORDER);
         return advisor(new LockedInterceptor(beans), order);
     }
 

@@ -46,14 +46,11 @@ public final class FencelockLockProvider implements ExtensibleLockProvider {
     }
 
     private static ScheduledThreadPoolExecutor newTimer() {
-        ScheduledThreadPoolExecutor timer =
-                new ScheduledThreadPoolExecutor(
-                        1,
-                        task -> {
-                            Thread thread = new Thread(task, "fencelock-shedlock");
-                            thread.setDaemon(true);
-                            return thread;
-                        });
+        ScheduledThreadPoolExecutor timer = new ScheduledThreadPoolExecutor(1, task -> {
+            Thread thread = new Thread(task, "fencelock-shedlock");
+            thread.setDaemon(true);
+            return thread;
+        });
         timer.setRemoveOnCancelPolicy(true);
         timer.setKeepAliveTime(1, TimeUnit.MINUTES);
         timer.allowCoreThreadTimeOut(true);
@@ -63,7 +60,8 @@ public final class FencelockLockProvider implements ExtensibleLockProvider {
     @Override
     public Optional<SimpleLock> lock(LockConfiguration configuration) {
         long start = now();
-        long ttl = Math.max(MIN_TTL_MILLIS, Math.min(configuration.getLockAtMostFor().toMillis(), MAX_TTL_MILLIS));
+        long ttl = Math.max(
+                MIN_TTL_MILLIS, Math.min(configuration.getLockAtMostFor().toMillis(), MAX_TTL_MILLIS));
         long minHold = Math.min(configuration.getLockAtLeastFor().toMillis(), MAX_TTL_MILLIS);
         LockOptions options =
                 LockOptions.defaults().ttl(Duration.ofMillis(ttl)).renew(false).minHold(Duration.ofMillis(minHold));

@@ -39,19 +39,17 @@ final class LockedBeans
                 BeanDefinitionRegistryPostProcessor,
                 BeanPostProcessor,
                 SmartInitializingSingleton {
-    private static final List<String> LIFECYCLE_ANNOTATIONS =
-            Arrays.asList(
-                    "javax.annotation.PostConstruct",
-                    "javax.annotation.PreDestroy",
-                    "jakarta.annotation.PostConstruct",
-                    "jakarta.annotation.PreDestroy");
+    private static final List<String> LIFECYCLE_ANNOTATIONS = Arrays.asList(
+            "javax.annotation.PostConstruct",
+            "javax.annotation.PreDestroy",
+            "jakarta.annotation.PostConstruct",
+            "jakarta.annotation.PreDestroy");
 
     /** The second one is part of the listener annotations for Kafka, RabbitMQ and JMS. */
-    private static final List<String> CALLBACK_ANNOTATIONS =
-            Arrays.asList(
-                    "org.springframework.scheduling.annotation.Scheduled",
-                    "org.springframework.scheduling.annotation.Schedules",
-                    "org.springframework.messaging.handler.annotation.MessageMapping");
+    private static final List<String> CALLBACK_ANNOTATIONS = Arrays.asList(
+            "org.springframework.scheduling.annotation.Scheduled",
+            "org.springframework.scheduling.annotation.Schedules",
+            "org.springframework.messaging.handler.annotation.MessageMapping");
 
     /** The class of each bean with locks that Spring has created during the start. A test's mocks are missing. */
     private final Map<String, Class<?>> created = new ConcurrentHashMap<>();
@@ -73,16 +71,15 @@ final class LockedBeans
     /** Begins to record the beans, before other post-processors can create any. */
     @Override
     public void postProcessBeanDefinitionRegistry(BeanDefinitionRegistry registry) {
-        beans.addBeanPostProcessor(
-                new BeanPostProcessor() {
-                    @Override
-                    public Object postProcessAfterInitialization(Object bean, String name) {
-                        if (!isStarted && hasLocks(bean)) {
-                            created.put(bean instanceof FactoryBean ? "&" + name : name, classOf(bean));
-                        }
-                        return bean;
-                    }
-                });
+        beans.addBeanPostProcessor(new BeanPostProcessor() {
+            @Override
+            public Object postProcessAfterInitialization(Object bean, String name) {
+                if (!isStarted && hasLocks(bean)) {
+                    created.put(bean instanceof FactoryBean ? "&" + name : name, classOf(bean));
+                }
+                return bean;
+            }
+        });
     }
 
     @Override
@@ -195,8 +192,10 @@ final class LockedBeans
         int modifiers = method.getModifiers() & (Modifier.PRIVATE | Modifier.STATIC | Modifier.FINAL);
         if (modifiers != 0) {
             String words = Modifier.toString(modifiers);
-            report.add(method, "a " + words + " method takes no lock, because a proxy can't override it."
-                    + " Remove \"" + words + "\"");
+            report.add(
+                    method,
+                    "a " + words + " method takes no lock, because a proxy can't override it." + " Remove \"" + words
+                            + "\"");
         }
     }
 

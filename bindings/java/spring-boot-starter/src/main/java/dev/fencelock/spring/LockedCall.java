@@ -89,12 +89,10 @@ final class LockedCall {
                 LOG.debug("lock \"" + lock.name() + "\": taken, so the call is skipped");
                 return null;
             }
-            return hold(
-                    lock,
-                    () -> {
-                        attempt.close();
-                        return acquire(work);
-                    });
+            return hold(lock, () -> {
+                attempt.close();
+                return acquire(work);
+            });
         }
     }
 
@@ -117,14 +115,13 @@ final class LockedCall {
 
     private <T, E extends Throwable> T holdPlain(NamedLock lock, Duration timeout, Work<T, E> work) throws E {
         RustLock held = lock.acquire(timeout);
-        Cleanup release =
-                () -> {
-                    if (hasCommitted) {
-                        releaseAndLogErrors(held);
-                    } else if (!endsWithOuter) {
-                        held.close();
-                    }
-                };
+        Cleanup release = () -> {
+            if (hasCommitted) {
+                releaseAndLogErrors(held);
+            } else if (!endsWithOuter) {
+                held.close();
+            }
+        };
         try (Cleanup last = release) {
             holds.add(held);
             return work.run();
@@ -133,24 +130,24 @@ final class LockedCall {
 
     /** Repeats the work if the fence asks for that, which only happens before the body. */
     private <T, E extends Throwable> T holdFenced(NamedLock lock, Duration timeout, Work<T, E> work) throws E {
-        Fence.Body<T, E> attempt =
-                fence -> {
-                    fences.add(fence);
-                    holds.add(fence.lock());
-                    try {
-                        return work.run();
-                    } finally {
-                        if (endsWithOuter) {
-                            fence.keep();
-                        } else {
-                            fences.remove(fence);
-                            holds.remove(fence.lock());
-                        }
-                    }
-                };
+        Fence.Body<T, E> attempt = fence -> {
+            fences.add(fence);
+            holds.add(fence.lock());
+            try {
+                return work.run();
+            } finally {
+                if (endsWithOuter) {
+                    fence.keep();
+                } else {
+                    fences.remove(fence);
+                    holds.remove(fence.lock());
+                }
+            }
+        };
         try {
             boolean evicts = locks.properties.isEvictStale();
-            return Fence.run(lock, TransactionOptions.defaults().timeout(timeout).evictStale(evicts), attempt);
+            return Fence.run(
+                    lock, TransactionOptions.defaults().timeout(timeout).evictStale(evicts), attempt);
         } catch (SQLException ofTheWork) {
             // The fence's own errors are unchecked by now.
             @SuppressWarnings("unchecked")
@@ -190,9 +187,8 @@ final class LockedCall {
 
     private <T, E extends Throwable> T runJoined(Work<T, E> body) throws E {
         if (!isReentry) {
-            warnings.warnOnce(
-                    "joins an open transaction, whose earlier reads and snapshot may be older than the lock."
-                            + " If the work depends on them, lock where the transaction begins");
+            warnings.warnOnce("joins an open transaction, whose earlier reads and snapshot may be older than the lock."
+                    + " If the work depends on them, lock where the transaction begins");
         }
         if (settings.isShared) {
             // A reader has no write to protect, and its caller may need the exclusive lock next.
@@ -211,12 +207,11 @@ final class LockedCall {
     private TransactionFence writeFence(SpringTransaction transaction, Map<Object, Object> resources) {
         boolean hasEntities = OrmSessions.hasEntities(outerResources.values());
         if (hasEntities && !isReentry) {
-            warnings.warnOnce(
-                    "runs with JPA entities from before the lock, which Hibernate doesn't read again. Call"
-                            + " EntityManager.refresh on each one that the lock protects");
+            warnings.warnOnce("runs with JPA entities from before the lock, which Hibernate doesn't read again. Call"
+                    + " EntityManager.refresh on each one that the lock protects");
         }
-        TransactionFence fence =
-                new TransactionFence(fences, resources, locks.properties.getJdbc().isAllowLazyRouting());
+        TransactionFence fence = new TransactionFence(
+                fences, resources, locks.properties.getJdbc().isAllowLazyRouting());
         transaction.beforeCallbacks(isCommit -> fence.end());
         if (transaction == outer) {
             fence.join();

@@ -28,17 +28,16 @@ final class LockedInterceptor implements MethodInterceptor {
     private static final String CALL = LockedCall.class.getName();
 
     /** Runs inside the method's transaction. */
-    static final MethodInterceptor INNER =
-            invocation -> {
-                ProxyMethodInvocation proxied = (ProxyMethodInvocation) invocation;
-                Object call = proxied.getUserAttribute(CALL);
-                if (call instanceof MethodCall) {
-                    return ((MethodCall) call).runBody(invocation);
-                }
-                // The order of the lock's advice has put it further inside.
-                proxied.setUserAttribute(CALL, Boolean.FALSE);
-                return invocation.proceed();
-            };
+    static final MethodInterceptor INNER = invocation -> {
+        ProxyMethodInvocation proxied = (ProxyMethodInvocation) invocation;
+        Object call = proxied.getUserAttribute(CALL);
+        if (call instanceof MethodCall) {
+            return ((MethodCall) call).runBody(invocation);
+        }
+        // The order of the lock's advice has put it further inside.
+        proxied.setUserAttribute(CALL, Boolean.FALSE);
+        return invocation.proceed();
+    };
 
     private final ConfigurableListableBeanFactory beans;
     private final Supplier<Locks> locks;
@@ -52,18 +51,15 @@ final class LockedInterceptor implements MethodInterceptor {
     @Override
     public Object invoke(MethodInvocation invocation) throws Throwable {
         Class<?> type = invocation.getThis().getClass();
-        LockedMethod locked =
-                methods.computeIfAbsent(
-                        new MethodClassKey(invocation.getMethod(), type),
-                        key -> parse(invocation.getMethod(), ClassUtils.getUserClass(type)));
+        LockedMethod locked = methods.computeIfAbsent(
+                new MethodClassKey(invocation.getMethod(), type),
+                key -> parse(invocation.getMethod(), ClassUtils.getUserClass(type)));
         List<String> names = locked.names(invocation.getThis(), invocation.getArguments());
         LockedCall call = new LockedCall(locks.get(), names, locked.settings, locked.warnings);
         Object result =
                 call.run(() -> new MethodCall(locked, names.get(0), call).proceed((ProxyMethodInvocation) invocation));
         boolean isEmpty =
-                result == null
-                        && locked.settings.skipsIfLocked
-                        && locked.method.getReturnType() == Optional.class;
+                result == null && locked.settings.skipsIfLocked && locked.method.getReturnType() == Optional.class;
         return isEmpty ? Optional.empty() : result;
     }
 
@@ -136,8 +132,7 @@ final class LockedInterceptor implements MethodInterceptor {
                                 + " have no fence. Their writes may be stored. Do the work on the method's"
                                 + " own thread, and return a completed future");
             }
-            throw new UnfencedException(
-                    "lock \"" + name + "\": " + DeferredWork.describe(deferred.getClass()));
+            throw new UnfencedException("lock \"" + name + "\": " + DeferredWork.describe(deferred.getClass()));
         }
 
         /** Outlasts an interrupt, as from a shutdown, which wouldn't stop the future's work. */

@@ -53,9 +53,8 @@ final class LockedMethod {
         this.method = method;
         this.beans = beans;
         warnings = new Warnings("@Locked on " + describe(method));
-        isAsync =
-                AnnotatedElementUtils.hasAnnotation(method, Async.class)
-                        || AnnotatedElementUtils.hasAnnotation(type, Async.class);
+        isAsync = AnnotatedElementUtils.hasAnnotation(method, Async.class)
+                || AnnotatedElementUtils.hasAnnotation(type, Async.class);
         shared.setBeanResolver(new BeanFactoryResolver(beans));
         shared.setTypeConverter(new NameValues());
         shared.setTypeLocator(new StandardTypeLocator(beans.getBeanClassLoader()));
@@ -70,13 +69,12 @@ final class LockedMethod {
 
     /** Returns the annotation that no subtype overrides. */
     private Locked findAnnotation(List<Method> declarations) {
-        List<Locked> nearest =
-                declarations.stream()
-                        .filter(each -> declarations.stream().noneMatch(other -> overrides(other, each)))
-                        .map(each -> AnnotatedElementUtils.getAllMergedAnnotations(each, Locked.class))
-                        .flatMap(Set::stream)
-                        .distinct()
-                        .collect(Collectors.toList());
+        List<Locked> nearest = declarations.stream()
+                .filter(each -> declarations.stream().noneMatch(other -> overrides(other, each)))
+                .map(each -> AnnotatedElementUtils.getAllMergedAnnotations(each, Locked.class))
+                .flatMap(Set::stream)
+                .distinct()
+                .collect(Collectors.toList());
         if (nearest.size() > 1) {
             mistakes.add("the method has different @Locked annotations. Put all names in one of them");
         }
@@ -94,12 +92,11 @@ final class LockedMethod {
             variables.put("p" + i, i);
             variables.put("a" + i, i);
         }
-        String[] parameters =
-                Stream.concat(declarations.stream(), Stream.of(method))
-                        .map(new DefaultParameterNameDiscoverer()::getParameterNames)
-                        .filter(Objects::nonNull)
-                        .findFirst()
-                        .orElse(new String[0]);
+        String[] parameters = Stream.concat(declarations.stream(), Stream.of(method))
+                .map(new DefaultParameterNameDiscoverer()::getParameterNames)
+                .filter(Objects::nonNull)
+                .findFirst()
+                .orElse(new String[0]);
         for (int i = 0; i < parameters.length; i++) {
             variables.put(parameters[i], i);
         }
@@ -110,13 +107,11 @@ final class LockedMethod {
             mistakes.add("the annotation has no name. Write one like product/#{#id}");
         }
         for (String source : sources) {
-            collect(
-                    mistakes,
-                    () -> {
-                        NameTemplate name = new NameTemplate(resolvePlaceholders(source));
-                        mistakes.addAll(name.findMistakes(variables.keySet()));
-                        names.add(name);
-                    });
+            collect(mistakes, () -> {
+                NameTemplate name = new NameTemplate(resolvePlaceholders(source));
+                mistakes.addAll(name.findMistakes(variables.keySet()));
+                names.add(name);
+            });
         }
     }
 
@@ -126,8 +121,7 @@ final class LockedMethod {
             // The environment has properties such as "user" and "path".
             if (text.contains("${" + name + "}")) {
                 throw new InvalidArgumentException(
-                        "\"" + text + "\": ${" + name + "} is a property. Write #{#" + name
-                                + "} for the parameter");
+                        "\"" + text + "\": ${" + name + "} is a property. Write #{#" + name + "} for the parameter");
             }
         }
         String resolved;
@@ -137,8 +131,7 @@ final class LockedMethod {
             resolved = null;
         }
         if (resolved == null || resolved.contains("${")) {
-            throw new InvalidArgumentException(
-                    "\"" + text + "\": a placeholder can't be resolved. Set its property");
+            throw new InvalidArgumentException("\"" + text + "\": a placeholder can't be resolved. Set its property");
         }
         return resolved;
     }
@@ -194,9 +187,8 @@ final class LockedMethod {
         }
         if (Arrays.stream(method.getParameterTypes())
                 .anyMatch(parameter -> parameter.getName().equals("kotlin.coroutines.Continuation"))) {
-            mistakes.add(
-                    "a suspend function can continue on another thread, outside the lock. Move its work to"
-                            + " a function that blocks, and annotate that function");
+            mistakes.add("a suspend function can continue on another thread, outside the lock. Move its work to"
+                    + " a function that blocks, and annotate that function");
         }
     }
 
@@ -231,9 +223,8 @@ final class LockedMethod {
         Set<String> all = new TreeSet<>();
         names.forEach(name -> all.addAll(name.evaluate(context)));
         if (all.isEmpty()) {
-            throw new InvalidArgumentException(
-                    "lock \"" + names.get(0).pattern() + "\": the collection is empty, so " + describe(method)
-                            + " would run without a lock. Handle an empty collection before the call");
+            throw new InvalidArgumentException("lock \"" + names.get(0).pattern() + "\": the collection is empty, so "
+                    + describe(method) + " would run without a lock. Handle an empty collection before the call");
         }
         return new ArrayList<>(all);
     }

@@ -20,13 +20,12 @@ import org.springframework.util.ReflectionUtils;
  * Spring's own pointcut, it also finds an inherited method that implements an annotated interface.
  */
 final class LockedPointcut extends StaticMethodMatcherPointcut {
-    private static final ClassValue<Map<Method, List<Method>>> METHODS =
-            new ClassValue<Map<Method, List<Method>>>() {
-                @Override
-                protected Map<Method, List<Method>> computeValue(Class<?> type) {
-                    return findMethods(type);
-                }
-            };
+    private static final ClassValue<Map<Method, List<Method>>> METHODS = new ClassValue<Map<Method, List<Method>>>() {
+        @Override
+        protected Map<Method, List<Method>> computeValue(Class<?> type) {
+            return findMethods(type);
+        }
+    };
 
     LockedPointcut() {
         setClassFilter(type -> !methodsOf(type).isEmpty());
@@ -79,6 +78,7 @@ final class LockedPointcut extends StaticMethodMatcherPointcut {
             return Stream.empty();
         }
         Stream<Class<?>> parents = Stream.concat(Stream.of(type.getSuperclass()), Arrays.stream(type.getInterfaces()));
-        return Stream.concat(Stream.of(type), parents.flatMap(LockedPointcut::supertypes)).distinct();
+        return Stream.concat(Stream.of(type), parents.flatMap(LockedPointcut::supertypes))
+                .distinct();
     }
 }

@@ -86,12 +86,10 @@ public final class Locks {
      * @param body the reads and writes
      */
     public void runInTransaction(Collection<String> names, Consumer<TransactionStatus> body) {
-        inTransaction(
-                names,
-                status -> {
-                    body.accept(status);
-                    return null;
-                });
+        inTransaction(names, status -> {
+            body.accept(status);
+            return null;
+        });
     }
 
     /** Checks the names and the options, and returns their lock without acquiring it. */

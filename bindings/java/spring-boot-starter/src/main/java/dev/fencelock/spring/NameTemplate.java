@@ -46,10 +46,9 @@ final class NameTemplate {
         this.source = source;
         try {
             Expression parsed = PARSER.parseExpression(source, ParserContext.TEMPLATE_EXPRESSION);
-            parts =
-                    parsed instanceof CompositeStringExpression
-                            ? Arrays.asList(((CompositeStringExpression) parsed).getExpressions())
-                            : Collections.singletonList(parsed);
+            parts = parsed instanceof CompositeStringExpression
+                    ? Arrays.asList(((CompositeStringExpression) parsed).getExpressions())
+                    : Collections.singletonList(parsed);
         } catch (ParseException error) {
             throw new InvalidArgumentException(quote(error.getSimpleMessage()));
         }
@@ -116,9 +115,8 @@ final class NameTemplate {
             isExpression |= variables.contains(gap.group(1));
         }
         if (isExpression) {
-            mistakes.add(
-                    quote("only #{...} is evaluated, so all calls would lock this very text. Write the"
-                            + " name like product/#{#id}"));
+            mistakes.add(quote("only #{...} is evaluated, so all calls would lock this very text. Write the"
+                    + " name like product/#{#id}"));
         }
     }
 
@@ -149,9 +147,7 @@ final class NameTemplate {
             return "The method has no parameters";
         }
         String named =
-                variables.stream()
-                        .filter(name -> !name.matches("[ap]\\d+"))
-                        .collect(Collectors.joining(", #"));
+                variables.stream().filter(name -> !name.matches("[ap]\\d+")).collect(Collectors.joining(", #"));
         return named.isEmpty()
                 ? "Compile with -parameters, or write #p0 for the first parameter"
                 : "The method has #" + named;

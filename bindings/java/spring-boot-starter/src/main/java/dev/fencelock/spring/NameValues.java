@@ -27,25 +27,24 @@ import org.springframework.util.ObjectUtils;
  * <p>As a {@link TypeConverter}, this class applies the same rule to {@code 'product/' + #id}.
  */
 final class NameValues implements TypeConverter {
-    private static final List<Class<?>> STABLE_TYPES =
-            Arrays.asList(
-                    CharSequence.class,
-                    Character.class,
-                    Boolean.class,
-                    Byte.class,
-                    Short.class,
-                    Integer.class,
-                    Long.class,
-                    BigInteger.class,
-                    BigDecimal.class,
-                    Enum.class,
-                    UUID.class,
-                    Instant.class,
-                    LocalDate.class,
-                    LocalDateTime.class,
-                    LocalTime.class,
-                    Year.class,
-                    YearMonth.class);
+    private static final List<Class<?>> STABLE_TYPES = Arrays.asList(
+            CharSequence.class,
+            Character.class,
+            Boolean.class,
+            Byte.class,
+            Short.class,
+            Integer.class,
+            Long.class,
+            BigInteger.class,
+            BigDecimal.class,
+            Enum.class,
+            UUID.class,
+            Instant.class,
+            LocalDate.class,
+            LocalDateTime.class,
+            LocalTime.class,
+            Year.class,
+            YearMonth.class);
 
     private static final int MAX_NAME_BYTES = 1024;
 
@@ -108,8 +107,6 @@ final class NameValues implements TypeConverter {
 
     @Override
     public Object convertValue(Object value, TypeDescriptor from, TypeDescriptor to) {
-        return to.getType() == String.class && value != null
-                ? text(value)
-                : standard.convertValue(value, from, to);
+        return to.getType() == String.class && value != null ? text(value) : standard.convertValue(value, from, to);
     }
 }

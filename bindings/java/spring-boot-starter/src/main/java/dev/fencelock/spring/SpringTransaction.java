@@ -47,13 +47,12 @@ final class SpringTransaction implements TransactionSynchronization {
     /** Adds a check whose exception rolls back. It follows the callbacks so far, which may still write. */
     void checkBeforeCommit(Runnable check) {
         if (checks.isEmpty()) {
-            TransactionSynchronizationManager.registerSynchronization(
-                    new TransactionSynchronization() {
-                        @Override
-                        public void beforeCommit(boolean readOnly) {
-                            checks.forEach(Runnable::run);
-                        }
-                    });
+            TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronization() {
+                @Override
+                public void beforeCommit(boolean readOnly) {
+                    checks.forEach(Runnable::run);
+                }
+            });
         }
         checks.add(check);
     }

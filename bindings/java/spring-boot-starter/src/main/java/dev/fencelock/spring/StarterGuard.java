@@ -16,10 +16,9 @@ final class StarterGuard implements ApplicationContextInitializer<ConfigurableAp
     @Override
     public void initialize(ConfigurableApplicationContext context) {
         if (!isSupportedVersion()) {
-            throw new IllegalStateException(
-                    "fencelock's starter needs Spring Boot 2.6.4 or later, and this is "
-                            + SpringBootVersion.getVersion()
-                            + ". Upgrade Spring Boot, or use the library dev.fencelock:fencelock without the starter");
+            throw new IllegalStateException("fencelock's starter needs Spring Boot 2.6.4 or later, and this is "
+                    + SpringBootVersion.getVersion()
+                    + ". Upgrade Spring Boot, or use the library dev.fencelock:fencelock without the starter");
         }
         context.addBeanFactoryPostProcessor(StarterGuard::checkNewBeans);
     }
@@ -35,14 +34,13 @@ final class StarterGuard implements ApplicationContextInitializer<ConfigurableAp
         if (beans.getBeanNamesForType(FencelockAutoConfiguration.class, false, false).length > 0) {
             return;
         }
-        beans.addBeanPostProcessor(
-                new BeanPostProcessor() {
-                    @Override
-                    public Object postProcessBeforeInitialization(Object bean, String name) {
-                        rejectIfLocked(name, bean.getClass());
-                        return bean;
-                    }
-                });
+        beans.addBeanPostProcessor(new BeanPostProcessor() {
+            @Override
+            public Object postProcessBeforeInitialization(Object bean, String name) {
+                rejectIfLocked(name, bean.getClass());
+                return bean;
+            }
+        });
     }
 
     private static void rejectIfLocked(String name, Class<?> type) {

@@ -103,7 +103,10 @@ class AdviceOrderTest {
     }
 
     private static App start(Database on, String... properties) {
-        return new App(on).beans(Advice.class, Service.class, Shop.class).set(properties).start();
+        return new App(on)
+                .beans(Advice.class, Service.class, Shop.class)
+                .set(properties)
+                .start();
     }
 
     @Test
@@ -150,8 +153,7 @@ class AdviceOrderTest {
             assertThat(own.sold()).as("%s", race).isEqualTo(1);
 
             // A wait for this future would keep the transaction open.
-            assertThatThrownBy(app.bean(Service.class).endless()::get)
-                    .hasCauseInstanceOf(UnfencedException.class);
+            assertThatThrownBy(app.bean(Service.class).endless()::get).hasCauseInstanceOf(UnfencedException.class);
         }
     }
 
@@ -172,7 +174,10 @@ class AdviceOrderTest {
     @Test
     void g11_anAspectThatLeavesTheLocksThreadIsRejected() throws Exception {
         database.reset(1);
-        try (App app = new App(database).beans(Shop.class, OtherThread.class).set("fencelock.order=-1").start()) {
+        try (App app = new App(database)
+                .beans(Shop.class, OtherThread.class)
+                .set("fencelock.order=-1")
+                .start()) {
             Shop shop = app.bean(Shop.class);
             assertThatThrownBy(() -> shop.lockedWithoutTransaction(1, shop::sell))
                     .isInstanceOf(UnsupportedException.class)
@@ -188,23 +193,21 @@ class AdviceOrderTest {
 
     private static List<LockInfo.State> statesAroundTheCommit(App app) throws Exception {
         List<LockInfo.State> states = new ArrayList<>();
-        TransactionSynchronization callback =
-                new TransactionSynchronization() {
-                    @Override
-                    public void beforeCompletion() {
-                        states.add(app.other().inspect(Race.NAME).state());
-                    }
+        TransactionSynchronization callback = new TransactionSynchronization() {
+            @Override
+            public void beforeCompletion() {
+                states.add(app.other().inspect(Race.NAME).state());
+            }
 
-                    @Override
-                    public void afterCommit() {
-                        beforeCompletion();
-                    }
-                };
-        Callable<Integer> body =
-                () -> {
-                    TransactionSynchronizationManager.registerSynchronization(callback);
-                    return app.bean(Shop.class).sell();
-                };
+            @Override
+            public void afterCommit() {
+                beforeCompletion();
+            }
+        };
+        Callable<Integer> body = () -> {
+            TransactionSynchronizationManager.registerSynchronization(callback);
+            return app.bean(Shop.class).sell();
+        };
         app.bean(Shop.class).locked(1, body);
         return states;
     }

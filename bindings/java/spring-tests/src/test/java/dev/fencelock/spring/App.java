@@ -122,7 +122,8 @@ final class App implements AutoCloseable {
 
     App start() {
         properties.put("spring.autoconfigure.exclude", String.join(",", excluded));
-        context = builder.run(properties.entrySet().stream().map(each -> "--" + each).toArray(String[]::new));
+        context = builder.run(
+                properties.entrySet().stream().map(each -> "--" + each).toArray(String[]::new));
         RUNNING.add(this);
         return this;
     }

@@ -45,10 +45,9 @@ import reactor.core.publisher.Mono;
 
 /** Tests the beans for different properties and libraries. */
 class AutoConfigurationTest {
-    private final ApplicationContextRunner application =
-            new ApplicationContextRunner()
-                    .withConfiguration(AutoConfigurations.of(FencelockAutoConfiguration.class))
-                    .withUserConfiguration(Services.class);
+    private final ApplicationContextRunner application = new ApplicationContextRunner()
+            .withConfiguration(AutoConfigurations.of(FencelockAutoConfiguration.class))
+            .withUserConfiguration(Services.class);
 
     @Configuration(proxyBeanMethods = false)
     static class Services {
@@ -79,13 +78,15 @@ class AutoConfigurationTest {
     void noOtherLibraryIsNeeded() throws Exception {
         List<URL> urls = new ArrayList<>();
         for (String file : System.getProperty("java.class.path").split(File.pathSeparator)) {
-            if (BareApplication.NEEDED.matcher(Paths.get(file).getFileName().toString()).lookingAt()) {
+            if (BareApplication.NEEDED
+                    .matcher(Paths.get(file).getFileName().toString())
+                    .lookingAt()) {
                 urls.add(Paths.get(file).toUri().toURL());
             }
         }
         ClassLoader before = Thread.currentThread().getContextClassLoader();
-        try (URLClassLoader bare =
-                new URLClassLoader(urls.toArray(new URL[0]), ClassLoader.getSystemClassLoader().getParent())) {
+        try (URLClassLoader bare = new URLClassLoader(
+                urls.toArray(new URL[0]), ClassLoader.getSystemClassLoader().getParent())) {
             Class<?> type = bare.loadClass(BareApplication.class.getName());
             String outcome = (String) type.getMethod("run").invoke(null);
             assertTrue(outcome.startsWith("HELD, ") && outcome.contains("the fence needs"), outcome);
@@ -99,7 +100,8 @@ class AutoConfigurationTest {
         application
                 .withPropertyValues(memory())
                 .withBean("locks", Object.class)
-                .run(context -> assertEquals(1, context.getBeansOfType(Locks.class).size()));
+                .run(context ->
+                        assertEquals(1, context.getBeansOfType(Locks.class).size()));
     }
 
     @ParameterizedTest
@@ -119,14 +121,13 @@ class AutoConfigurationTest {
 
     @Test
     void withoutAUrlRedisOrMongoDbTheStartFails() {
-        application.run(
-                context -> {
-                    Throwable cause = context.getStartupFailure();
-                    while (cause.getCause() != null) {
-                        cause = cause.getCause();
-                    }
-                    assertInstanceOf(InvalidConfigurationPropertyValueException.class, cause);
-                });
+        application.run(context -> {
+            Throwable cause = context.getStartupFailure();
+            while (cause.getCause() != null) {
+                cause = cause.getCause();
+            }
+            assertInstanceOf(InvalidConfigurationPropertyValueException.class, cause);
+        });
     }
 
     @Test
@@ -147,7 +148,9 @@ class AutoConfigurationTest {
             Object endpoint = app.context().getBean("healthEndpoint");
             Object path = new String[] {"fencelock"};
             Object health = ReflectionTestUtils.invokeMethod(endpoint, "healthForPath", path);
-            assertEquals("UP", ReflectionTestUtils.invokeGetterMethod(health, "status").toString());
+            assertEquals(
+                    "UP",
+                    ReflectionTestUtils.invokeGetterMethod(health, "status").toString());
         }
         application
                 .withPropertyValues(memory(), "management.health.fencelock.enabled=false")
@@ -160,7 +163,12 @@ class AutoConfigurationTest {
         App prepared =
                 new App().with(App.REDIS, "Metrics|SimpleMetricsExport|Observation", "Lettuce(Metrics|Observation)");
         try (App app = prepared.set("fencelock.url").start()) {
-            assertEquals(0, app.bean(MeterRegistry.class).get("fencelock.groups").gauge().value());
+            assertEquals(
+                    0,
+                    app.bean(MeterRegistry.class)
+                            .get("fencelock.groups")
+                            .gauge()
+                            .value());
         }
     }
 
@@ -172,16 +180,11 @@ class AutoConfigurationTest {
 
     @Test
     void aMissingParameterNameIsAnError() {
-        application
-                .withPropertyValues(memory())
-                .run(
-                        context -> {
-                            Service service = context.getBean(Service.class);
-                            InvalidArgumentException error =
-                                    assertThrows(
-                                            InvalidArgumentException.class, () -> service.state(null));
-                            assertTrue(error.getMessage().contains("can't contain null"), error.getMessage());
-                        });
+        application.withPropertyValues(memory()).run(context -> {
+            Service service = context.getBean(Service.class);
+            InvalidArgumentException error = assertThrows(InvalidArgumentException.class, () -> service.state(null));
+            assertTrue(error.getMessage().contains("can't contain null"), error.getMessage());
+        });
     }
 
     @Test
@@ -195,38 +198,33 @@ class AutoConfigurationTest {
     @Test
     @Tag("slow")
     void leadershipPassesToTheNextCandidate() {
-        application
-                .withPropertyValues(memory())
-                .run(
-                        context -> {
-                            SynchronousQueue<String> leaders = new SynchronousQueue<>();
-                            LockRegistry registry = context.getBean(LockRegistry.class);
-                            LockRegistryLeaderInitiator one = candidate(registry, "one", leaders);
-                            one.start();
-                            assertEquals("one", leaders.poll(20, TimeUnit.SECONDS));
-                            LockRegistryLeaderInitiator two = candidate(registry, "two", leaders);
-                            two.start();
-                            assertTrue(one.getContext().isLeader());
-                            one.stop();
-                            assertEquals("two", leaders.poll(20, TimeUnit.SECONDS));
-                            two.stop();
-                        });
+        application.withPropertyValues(memory()).run(context -> {
+            SynchronousQueue<String> leaders = new SynchronousQueue<>();
+            LockRegistry registry = context.getBean(LockRegistry.class);
+            LockRegistryLeaderInitiator one = candidate(registry, "one", leaders);
+            one.start();
+            assertEquals("one", leaders.poll(20, TimeUnit.SECONDS));
+            LockRegistryLeaderInitiator two = candidate(registry, "two", leaders);
+            two.start();
+            assertTrue(one.getContext().isLeader());
+            one.stop();
+            assertEquals("two", leaders.poll(20, TimeUnit.SECONDS));
+            two.stop();
+        });
     }
 
     private static LockRegistryLeaderInitiator candidate(
             LockRegistry registry, String id, SynchronousQueue<String> leaders) {
-        return new LockRegistryLeaderInitiator(
-                registry,
-                new DefaultCandidate(id, "reports") {
-                    @Override
-                    public void onGranted(Context context) {
-                        try {
-                            leaders.put(id);
-                        } catch (InterruptedException e) {
-                            Thread.currentThread().interrupt();
-                        }
-                    }
-                });
+        return new LockRegistryLeaderInitiator(registry, new DefaultCandidate(id, "reports") {
+            @Override
+            public void onGranted(Context context) {
+                try {
+                    leaders.put(id);
+                } catch (InterruptedException e) {
+                    Thread.currentThread().interrupt();
+                }
+            }
+        });
     }
 
     @Test
@@ -234,8 +232,7 @@ class AutoConfigurationTest {
         String file = "/META-INF/spring-configuration-metadata.json";
         try (InputStream metadata = FencelockProperties.class.getResourceAsStream(file)) {
             String text = StreamUtils.copyToString(metadata, StandardCharsets.UTF_8);
-            for (String name :
-                    Arrays.asList("url", "timeout", "ttl", "jdbc.initialize-schema")) {
+            for (String name : Arrays.asList("url", "timeout", "ttl", "jdbc.initialize-schema")) {
                 assertTrue(text.contains("\"fencelock." + name + "\""), name);
             }
             assertTrue(text.contains("URL of the backend"), text);

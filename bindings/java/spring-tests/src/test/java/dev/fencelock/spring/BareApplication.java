@@ -20,9 +20,8 @@ import org.springframework.transaction.support.DefaultTransactionStatus;
 public class BareApplication {
     /** Matches the start of the names of the files that this application needs on its class path. */
     static final Pattern NEEDED =
-            Pattern.compile(
-                    "(test-)?classes|fencelock|spring-(?!jdbc|orm|data|integ|web|boot-(act|health))"
-                            + "|micrometer|(commons-)?log|slf4j|jakarta.annotation|jspecify|snakeyaml");
+            Pattern.compile("(test-)?classes|fencelock|spring-(?!jdbc|orm|data|integ|web|boot-(act|health))"
+                    + "|micrometer|(commons-)?log|slf4j|jakarta.annotation|jspecify|snakeyaml");
 
     public static void main(String[] arguments) {
         System.out.println(run());
@@ -66,12 +65,8 @@ public class BareApplication {
      */
     public static String run() {
         Thread.currentThread().setContextClassLoader(BareApplication.class.getClassLoader());
-        try (ConfigurableApplicationContext context =
-                new SpringApplicationBuilder(BareApplication.class)
-                        .run(
-                                "--fencelock.url=memory:",
-                                "--logging.level.root=error",
-                                "--spring.main.banner-mode=off")) {
+        try (ConfigurableApplicationContext context = new SpringApplicationBuilder(BareApplication.class)
+                .run("--fencelock.url=memory:", "--logging.level.root=error", "--spring.main.banner-mode=off")) {
             String state = context.getBean(Service.class).state("daily") + ", ";
             try {
                 context.getBean(Locks.class).runInTransaction("a", status -> {});

@@ -34,12 +34,11 @@ class CallbacksTest {
         /** Sells a unit, and then runs more work in the same transaction. */
         void sellAnd(Runnable more) throws Exception {
             boolean joins = this == JOINED_PLAIN || this == JOINED_FENCED;
-            Callable<Integer> work =
-                    () -> {
-                        int stock = joins ? lock(shop::sell) : shop.sell();
-                        more.run();
-                        return stock;
-                    };
+            Callable<Integer> work = () -> {
+                int stock = joins ? lock(shop::sell) : shop.sell();
+                more.run();
+                return stock;
+            };
             int result = joins ? shop.transactional(work) : lock(work);
             assertThat(result).isEqualTo(100);
         }
@@ -86,14 +85,13 @@ class CallbacksTest {
     /** Runs work in {@code afterCommit}, in a listener, and in a listener for an event of {@code afterCommit}. */
     private static void inThreeCallbacks(Runnable work) {
         app.context().publishEvent(work);
-        TransactionSynchronizationManager.registerSynchronization(
-                new TransactionSynchronization() {
-                    @Override
-                    public void afterCommit() {
-                        work.run();
-                        app.context().publishEvent(work);
-                    }
-                });
+        TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronization() {
+            @Override
+            public void afterCommit() {
+                work.run();
+                app.context().publishEvent(work);
+            }
+        });
     }
 
     @ParameterizedTest
@@ -108,11 +106,10 @@ class CallbacksTest {
     @EnumSource
     void theLockLastsThroughTheCallbacksOfARollback(Call call) {
         List<State> states = new ArrayList<>();
-        Runnable failing =
-                () -> {
-                    inThreeCallbacks(() -> states.add(state()));
-                    fail();
-                };
+        Runnable failing = () -> {
+            inThreeCallbacks(() -> states.add(state()));
+            fail();
+        };
         assertThrows(IllegalStateException.class, () -> call.sellAnd(failing));
         assertThat(states).containsExactly(State.HELD);
     }
@@ -120,11 +117,10 @@ class CallbacksTest {
     @ParameterizedTest
     @EnumSource
     void aCallbackCanTakeTheSameName(Call call) throws Exception {
-        Runnable sellTwo =
-                () -> {
-                    assertThat(Race.errorOf(() -> shop.plain(1, shop::sell))).isNull();
-                    assertThat(Race.errorOf(() -> shop.locked(1, shop::sell))).isNull();
-                };
+        Runnable sellTwo = () -> {
+            assertThat(Race.errorOf(() -> shop.plain(1, shop::sell))).isNull();
+            assertThat(Race.errorOf(() -> shop.locked(1, shop::sell))).isNull();
+        };
         call.sellAnd(() -> inThreeCallbacks(sellTwo));
         assertThat(database.sold()).isEqualTo(7);
     }

@@ -52,11 +52,9 @@ final class Checks {
     }
 
     private static <T> T forwarding(Class<T> type, T target) {
-        return type.cast(
-                Proxy.newProxyInstance(
-                        Checks.class.getClassLoader(),
-                        new Class<?>[] {type},
-                        (self, method, arguments) ->
-                                AopUtils.invokeJoinpointUsingReflection(target, method, arguments)));
+        return type.cast(Proxy.newProxyInstance(
+                Checks.class.getClassLoader(),
+                new Class<?>[] {type},
+                (self, method, arguments) -> AopUtils.invokeJoinpointUsingReflection(target, method, arguments)));
     }
 }

@@ -61,11 +61,10 @@ class DataSourcesTest {
     private static void assertRollsBackWithoutALock(App app) {
         database.reset(100);
         Shop shop = app.bean(Shop.class);
-        Callable<Object> failing =
-                () -> {
-                    shop.sell();
-                    throw new IllegalStateException("no paper for the invoice");
-                };
+        Callable<Object> failing = () -> {
+            shop.sell();
+            throw new IllegalStateException("no paper for the invoice");
+        };
         assertThrows(IllegalStateException.class, () -> shop.transactional(failing));
         assertEquals(100, database.stock());
         assertEquals(0, database.fences());
@@ -82,14 +81,16 @@ class DataSourcesTest {
         App prepared = app().set("spring.datasource.tomcat.max-active=8", "spring.datasource.dbcp2.max-total=8");
         try (App app = prepared.set("spring.datasource.type=" + type.getName()).start()) {
             DataSource pool = app.bean(type);
-            DataSourcePoolMetadataProvider metrics =
-                    new CompositeDataSourcePoolMetadataProvider(
-                            app.context().getBeansOfType(DataSourcePoolMetadataProvider.class).values());
+            DataSourcePoolMetadataProvider metrics = new CompositeDataSourcePoolMetadataProvider(app.context()
+                    .getBeansOfType(DataSourcePoolMetadataProvider.class)
+                    .values());
             try (Connection connection = pool.getConnection()) {
                 assertTrue(connection.isValid(0));
                 assertEquals(8, metrics.getDataSourcePoolMetadata(pool).getMax());
                 assertEquals(1, metrics.getDataSourcePoolMetadata(pool).getActive());
-                assertEquals(1, metrics.getDataSourcePoolMetadata(Checks.traced(pool)).getActive());
+                assertEquals(
+                        1,
+                        metrics.getDataSourcePoolMetadata(Checks.traced(pool)).getActive());
             }
             assertRollsBackWithoutALock(app);
             Checks.sellsOnce(app, database);
@@ -145,7 +146,10 @@ class DataSourcesTest {
     static class Embedded {
         @Bean(destroyMethod = "shutdown")
         EmbeddedDatabase source() {
-            return new EmbeddedDatabaseBuilder().setType(EmbeddedDatabaseType.H2).generateUniqueName(true).build();
+            return new EmbeddedDatabaseBuilder()
+                    .setType(EmbeddedDatabaseType.H2)
+                    .generateUniqueName(true)
+                    .build();
         }
     }
 
@@ -177,11 +181,15 @@ class DataSourcesTest {
     @ValueSource(strings = {"postgresql", "mariadb", "mysql"})
     void druidsWallLetsTheFencePass(String kind) throws Exception {
         try (Database own = new Database(kind);
-                App app = new App(own).beans(Shop.class, WithWall.class).set("fencelock.evict-stale=true").start()) {
+                App app = new App(own)
+                        .beans(Shop.class, WithWall.class)
+                        .set("fencelock.evict-stale=true")
+                        .start()) {
             Shop shop = app.bean(Shop.class);
             DruidDataSource pool = app.bean(DruidDataSource.class);
             pool.getConnection().close();
-            assertThrows(DataAccessException.class, () -> app.bean(JdbcTemplate.class).execute("SAVEPOINT a"));
+            assertThrows(DataAccessException.class, () -> app.bean(JdbcTemplate.class)
+                    .execute("SAVEPOINT a"));
 
             shop.lockedWithoutTransaction(1, shop::sell);
             shop.locked(1, () -> shop.inNewTransaction(shop::sell));
@@ -193,12 +201,11 @@ class DataSourcesTest {
             assertThrows(ArithmeticException.class, () -> shop.locked(1, () -> Math.negateExact(Long.MIN_VALUE)));
             assertEquals(0, own.fences());
 
-            Callable<Integer> frozen =
-                    () -> {
-                        app.other().forceRelease(Race.NAME);
-                        assertNull(Race.spawn(() -> shop.locked(1, shop::sell)).join());
-                        return 0;
-                    };
+            Callable<Integer> frozen = () -> {
+                app.other().forceRelease(Race.NAME);
+                assertNull(Race.spawn(() -> shop.locked(1, shop::sell)).join());
+                return 0;
+            };
             assertThrows(RuntimeException.class, () -> shop.locked(1, frozen));
             assertEquals(1, own.sold());
             assertEquals(1, pool.getDiscardCount());

@@ -140,12 +140,11 @@ final class Database implements AutoCloseable {
             return any("pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'");
         }
         // The other servers don't list all waits, so look twice for a write that is still running.
-        String writes =
-                server.equals("h2")
-                        ? "information_schema.sessions WHERE session_id <> session_id()"
-                                + " AND executing_statement REGEXP 'INSERT|UPDATE|DELETE'"
-                        : "information_schema.processlist WHERE db = database() AND id <> connection_id()"
-                                + " AND info REGEXP 'INSERT|UPDATE'";
+        String writes = server.equals("h2")
+                ? "information_schema.sessions WHERE session_id <> session_id()"
+                        + " AND executing_statement REGEXP 'INSERT|UPDATE|DELETE'"
+                : "information_schema.processlist WHERE db = database() AND id <> connection_id()"
+                        + " AND info REGEXP 'INSERT|UPDATE'";
         if (!any(writes)) {
             return false;
         }
@@ -167,7 +166,8 @@ final class Database implements AutoCloseable {
         } else if (server.equals("postgresql")) {
             connect(url(server, null)).execute(kind.equals("pgbouncer") ? drop + " WITH (FORCE)" : drop);
         } else {
-            connect(url(server, null) + "&sessionVariables=lock_wait_timeout=20").execute(drop);
+            connect(url(server, null) + "&sessionVariables=lock_wait_timeout=20")
+                    .execute(drop);
         }
     }
 }

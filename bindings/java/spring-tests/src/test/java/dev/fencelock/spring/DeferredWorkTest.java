@@ -96,16 +96,15 @@ class DeferredWorkTest {
     void g11_aDeferredValueFailsAndRollsBack() {
         Callable<String> callable = () -> "sold";
         Supplier<String> supplier = () -> "sold";
-        for (Object result :
-                Arrays.asList(
-                        callable,
-                        supplier,
-                        new CompletableFuture<>(),
-                        Stream.of(1),
-                        Mono.empty(),
-                        new DeferredResult<>(),
-                        Optional.of(callable),
-                        ResponseEntity.ok(callable))) {
+        for (Object result : Arrays.asList(
+                callable,
+                supplier,
+                new CompletableFuture<>(),
+                Stream.of(1),
+                Mono.empty(),
+                new DeferredResult<>(),
+                Optional.of(callable),
+                ResponseEntity.ok(callable))) {
             assertThatThrownBy(() -> shop.locked(1, () -> shop.sell() > 0 ? result : null))
                     .isInstanceOf(UnfencedException.class)
                     .hasMessageContaining("lock \"product/1\": the method returns");
@@ -116,13 +115,12 @@ class DeferredWorkTest {
 
     @Test
     void finishedResultsPass() throws Exception {
-        for (Object result :
-                Arrays.asList(
-                        CompletableFuture.completedFuture(1),
-                        LocalDate.now(),
-                        Page.empty(),
-                        Optional.empty(),
-                        ResponseEntity.ok().build())) {
+        for (Object result : Arrays.asList(
+                CompletableFuture.completedFuture(1),
+                LocalDate.now(),
+                Page.empty(),
+                Optional.empty(),
+                ResponseEntity.ok().build())) {
             assertThat(shop.locked(1, () -> result)).isSameAs(result);
         }
     }

@@ -21,10 +21,10 @@ import org.springframework.core.io.DefaultResourceLoader;
 
 /** Compiles the code in the docs, and sells one unit with it. */
 class DocsTest {
-    private static final Pattern BLOCK =
-            Pattern.compile("^```java\\n(.*?)^```", Pattern.DOTALL | Pattern.MULTILINE);
+    private static final Pattern BLOCK = Pattern.compile("^```java\\n(.*?)^```", Pattern.DOTALL | Pattern.MULTILINE);
 
-    @TempDir Path folder;
+    @TempDir
+    Path folder;
 
     @Test
     void theStartersReadmeSellsOneUnit() throws Exception {
@@ -33,17 +33,16 @@ class DocsTest {
 
     @Test
     void theMainReadmeSellsOneUnit() throws Exception {
-        String around =
-                String.join(
-                        "\n",
-                        "import dev.fencelock.spring.Locked;",
-                        "import org.springframework.beans.factory.annotation.Autowired;",
-                        "import org.springframework.jdbc.core.JdbcTemplate;",
-                        "import org.springframework.transaction.annotation.Transactional;",
-                        "public class Orders {",
-                        "    @Autowired JdbcTemplate db;",
-                        "    %s",
-                        "}");
+        String around = String.join(
+                "\n",
+                "import dev.fencelock.spring.Locked;",
+                "import org.springframework.beans.factory.annotation.Autowired;",
+                "import org.springframework.jdbc.core.JdbcTemplate;",
+                "import org.springframework.transaction.annotation.Transactional;",
+                "public class Orders {",
+                "    @Autowired JdbcTemplate db;",
+                "    %s",
+                "}");
         String page = read("../../../README.md");
         String section = page.substring(page.lastIndexOf("```java", page.indexOf("\n@Locked(")));
         assertSellsOneUnit(String.format(around, block(section)));
@@ -51,22 +50,21 @@ class DocsTest {
 
     @Test
     void theRecipeForWebFluxSellsAndReleases() throws Exception {
-        String around =
-                String.join(
-                        "\n",
-                        "import dev.fencelock.*;",
-                        "import java.time.Duration;",
-                        "import reactor.core.publisher.Mono;",
-                        "public class Orders {",
-                        "    public Fencelock client;",
-                        "    Mono<Boolean> takeOneUnit(long token) {",
-                        "        return Mono.just(client.inspect(\"product/1\").state() == LockInfo.State.HELD);",
-                        "    }",
-                        "    public Object buy(long id) {",
-                        "        return sell(id).block();",
-                        "    }",
-                        "    %s",
-                        "}");
+        String around = String.join(
+                "\n",
+                "import dev.fencelock.*;",
+                "import java.time.Duration;",
+                "import reactor.core.publisher.Mono;",
+                "public class Orders {",
+                "    public Fencelock client;",
+                "    Mono<Boolean> takeOneUnit(long token) {",
+                "        return Mono.just(client.inspect(\"product/1\").state() == LockInfo.State.HELD);",
+                "    }",
+                "    public Object buy(long id) {",
+                "        return sell(id).block();",
+                "    }",
+                "    %s",
+                "}");
         String recipe = read("../../../core/docs/frameworks.md");
         compile(String.format(around, block(recipe)));
         URL[] urls = {folder.toUri().toURL()};
@@ -93,8 +91,15 @@ class DocsTest {
     private void compile(String code) throws IOException {
         Path source = Files.write(folder.resolve("Orders.java"), code.getBytes(StandardCharsets.UTF_8));
         String[] command = {
-            "-parameters", "-proc:none", "-encoding", "UTF-8", "-cp", System.getProperty("java.class.path"),
-            "-d", folder.toString(), source.toString()
+            "-parameters",
+            "-proc:none",
+            "-encoding",
+            "UTF-8",
+            "-cp",
+            System.getProperty("java.class.path"),
+            "-d",
+            folder.toString(),
+            source.toString()
         };
         assertEquals(0, ToolProvider.getSystemJavaCompiler().run(null, null, null, command));
     }

@@ -38,12 +38,8 @@ class FenceTableTest {
     }
 
     private static App withSource(App app, String name, DataSource source) {
-        return app.customize(
-                builder ->
-                        builder.initializers(
-                                context ->
-                                        ((GenericApplicationContext) context)
-                                                .registerBean(name, DataSource.class, () -> source)));
+        return app.customize(builder -> builder.initializers(
+                context -> ((GenericApplicationContext) context).registerBean(name, DataSource.class, () -> source)));
     }
 
     @ParameterizedTest
@@ -66,13 +62,12 @@ class FenceTableTest {
 
             // A test with @Transactional runs in such a transaction.
             TransactionTemplate test = app.bean(TransactionTemplate.class);
-            test.executeWithoutResult(
-                    status -> {
-                        status.setRollbackOnly();
-                        jdbc.update("UPDATE product SET stock = 5");
-                        assertEquals(5, assertDoesNotThrow(() -> shop.locked(1, shop::sell)));
-                        assertEquals(4, assertDoesNotThrow(() -> shop.locked(1, shop::sell)));
-                    });
+            test.executeWithoutResult(status -> {
+                status.setRollbackOnly();
+                jdbc.update("UPDATE product SET stock = 5");
+                assertEquals(5, assertDoesNotThrow(() -> shop.locked(1, shop::sell)));
+                assertEquals(4, assertDoesNotThrow(() -> shop.locked(1, shop::sell)));
+            });
             assertEquals(99, shop.locked(1, shop::stock));
             assertEquals(1, shop.fences());
         }
@@ -82,8 +77,10 @@ class FenceTableTest {
     @Tag("slow")
     void theMigrationsComeFirstEvenIfTheyAreLazy(@TempDir Path folder) throws Exception {
         Path script = Files.write(folder.resolve("schema.sql"), Collections.singleton(Fence.createTable("h2") + ";"));
-        App prepared = new App().with(App.JDBC, "(Sql|DataSource)Initialization").beans(Shop.class);
-        try (App app = prepared.set(LAZY, "spring.sql.init.schema-locations=" + script.toUri()).start()) {
+        App prepared =
+                new App().with(App.JDBC, "(Sql|DataSource)Initialization").beans(Shop.class);
+        try (App app = prepared.set(LAZY, "spring.sql.init.schema-locations=" + script.toUri())
+                .start()) {
             assertEquals(0, app.bean(Shop.class).fences());
         }
     }
@@ -92,7 +89,9 @@ class FenceTableTest {
     @Tag("slow")
     void neverLeavesH2Alone() {
         try (Database h2 = withoutTable("h2");
-                App app = new App(h2).set("fencelock.jdbc.initialize-schema=never").start()) {
+                App app = new App(h2)
+                        .set("fencelock.jdbc.initialize-schema=never")
+                        .start()) {
             assertFalse(hasTable(h2));
         }
     }
@@ -102,7 +101,10 @@ class FenceTableTest {
         try (Database database = withoutTable("postgresql")) {
             new App(database).start().close();
             assertFalse(hasTable(database));
-            new App(database).set(ALWAYS, LAZY, "spring.datasource.hikari.auto-commit=false").start().close();
+            new App(database)
+                    .set(ALWAYS, LAZY, "spring.datasource.hikari.auto-commit=false")
+                    .start()
+                    .close();
             assertTrue(hasTable(database));
             new App(database).set(ALWAYS).start().close();
         }

@@ -53,7 +53,8 @@ class FootprintTest {
     }
 
     private static List<String> hooks(App app) {
-        List<Object> hooks = new ArrayList<>(app.bean(SqlSessionFactory.class).getConfiguration().getInterceptors());
+        List<Object> hooks = new ArrayList<>(
+                app.bean(SqlSessionFactory.class).getConfiguration().getInterceptors());
         SessionFactoryImplementor hibernate =
                 app.bean(EntityManagerFactory.class).unwrap(SessionFactoryImplementor.class);
         hooks.add(hibernate.getCache());
@@ -88,7 +89,8 @@ class FootprintTest {
             database.run("DROP TABLE fencelock_fence");
             Shop shop = app.bean(Shop.class);
             Statements sent = app.bean(Statements.class);
-            assertThat(sent.of(() -> shop.lockedWithoutTransaction(1, shop::stock))).containsExactly("executeQuery");
+            assertThat(sent.of(() -> shop.lockedWithoutTransaction(1, shop::stock)))
+                    .containsExactly("executeQuery");
             assertThat(sent.of(() -> shop.plain(1, shop::sell)))
                     .isEqualTo(sent.of(() -> shop.transactional(shop::sell)));
             assertThat(sent.of(() -> shop.transactional(() -> shop.stock() + shop.plain(1, shop::sell))))
@@ -115,7 +117,8 @@ class FootprintTest {
             Statements sent = app.bean(Statements.class);
             int expected = sent.of(() -> shop.transactional(shop::sell)).size() + added;
             assertThat(sent.of(() -> shop.locked(1, shop::sell))).hasSize(expected);
-            assertThat(sent.of(() -> shop.locked(1, () -> shop.locked(1, shop::sell)))).hasSize(expected);
+            assertThat(sent.of(() -> shop.locked(1, () -> shop.locked(1, shop::sell))))
+                    .hasSize(expected);
         }
     }
 
@@ -123,7 +126,10 @@ class FootprintTest {
     @ExtendWith(OutputCaptureExtension.class)
     void aMethodThatJoinsATransactionWarnsOnce(CapturedOutput output) throws Exception {
         try (Database database = new Database("h2");
-                App app = new App(database).beans(Shop.class).set("logging.level.dev.fencelock.spring=warn").start()) {
+                App app = new App(database)
+                        .beans(Shop.class)
+                        .set("logging.level.dev.fencelock.spring=warn")
+                        .start()) {
             Shop shop = app.bean(Shop.class);
             shop.plain(1, () -> shop.plain(1, shop::sell));
             assertThat(output).doesNotContain("joins");

@@ -68,11 +68,10 @@ class JpaTest {
 
     @Test
     void aPlainLockDoesNotReloadEntities() throws Exception {
-        Callable<List<String>> work =
-                () -> {
-                    entities.find(Product.class, 1);
-                    return app.bean(Statements.class).of(() -> shop.lockedWithoutTransaction(1, () -> null));
-                };
+        Callable<List<String>> work = () -> {
+            entities.find(Product.class, 1);
+            return app.bean(Statements.class).of(() -> shop.lockedWithoutTransaction(1, () -> null));
+        };
         assertThat(shop.transactional(work)).isEmpty();
     }
 
@@ -85,22 +84,18 @@ class JpaTest {
     @ExtendWith(OutputCaptureExtension.class)
     void aLongWaitAtTheRowKeepsTheEntitiesOfARequestAttached(CapturedOutput output) {
         database.reset(100);
-        Callable<Object> request =
-                () -> {
-                    Product earlier = entities.find(Product.class, 2);
-                    return shop.locked(1, () -> earlier.stock = 5);
-                };
+        Callable<Object> request = () -> {
+            Product earlier = entities.find(Product.class, 2);
+            return shop.locked(1, () -> earlier.stock = 5);
+        };
         // After each wait of a second, a call without entities would roll back and begin again.
         Set<Integer> waits = new HashSet<>();
-        BooleanSupplier waitsAgain =
-                () -> {
-                    waits.add(
-                            database.number(
-                                    "SELECT coalesce(max(hashtext(query_start::text)), 0) FROM pg_stat_activity"
-                                            + " WHERE datname = current_database() AND wait_event_type = 'Lock'"));
-                    waits.remove(0);
-                    return waits.size() > 1;
-                };
+        BooleanSupplier waitsAgain = () -> {
+            waits.add(database.number("SELECT coalesce(max(hashtext(query_start::text)), 0) FROM pg_stat_activity"
+                    + " WHERE datname = current_database() AND wait_event_type = 'Lock'"));
+            waits.remove(0);
+            return waits.size() > 1;
+        };
         Race race = Race.run(app, waitsAgain, () -> shop.locked(1, shop::sell), () -> inRequest(request));
         assertThat(race).hasToString("A: ok; B: ok");
         assertThat(database.number("SELECT stock FROM product WHERE id = 2")).isEqualTo(5);

@@ -35,7 +35,8 @@ final class Jvm implements AutoCloseable {
 
     /** Returns the class path of the tests. */
     static List<String> classPath() {
-        return new ArrayList<>(Arrays.asList(System.getProperty("java.class.path").split(File.pathSeparator)));
+        return new ArrayList<>(
+                Arrays.asList(System.getProperty("java.class.path").split(File.pathSeparator)));
     }
 
     /** Reads the output up to a line that contains the text, and returns that line. */

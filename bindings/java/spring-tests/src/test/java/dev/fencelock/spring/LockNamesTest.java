@@ -138,13 +138,17 @@ class LockNamesTest {
         @Locked(value = "cooldown", minHold = "${shop.pause:1h}")
         public void withMinHold() {}
 
-        @Locked(value = {"account/#{#from}", "account/#{#to}"}, fence = true)
+        @Locked(
+                value = {"account/#{#from}", "account/#{#to}"},
+                fence = true)
         @Transactional
         public List<String> transfer(long from, long to) {
             return held();
         }
 
-        @Locked(value = {"user/#{#user}", "product/#{#ids}"}, fence = true)
+        @Locked(
+                value = {"user/#{#user}", "product/#{#ids}"},
+                fence = true)
         @Transactional
         public List<String> cart(long user, List<Long> ids, Runnable body) {
             body.run();
@@ -156,7 +160,9 @@ class LockNamesTest {
     static void start() {
         database = new Database("postgresql");
         app = new App(database).beans(Service.class, Tenant.class, Shop.class);
-        service = app.set("shop.name=berlin", "shop.wait=0s", "fencelock.timeout=1h").start().bean(Service.class);
+        service = app.set("shop.name=berlin", "shop.wait=0s", "fencelock.timeout=1h")
+                .start()
+                .bean(Service.class);
     }
 
     @AfterAll
@@ -219,17 +225,16 @@ class LockNamesTest {
 
     @Test
     void aValueWithoutStableTextIsRejected() {
-        List<Object> values =
-                asList(
-                        new Object(),
-                        new Product(),
-                        new Date(),
-                        ZonedDateTime.now(),
-                        1.0,
-                        new byte[] {1},
-                        Optional.of(1),
-                        singletonMap(1, 2),
-                        Stream.of(1));
+        List<Object> values = asList(
+                new Object(),
+                new Product(),
+                new Date(),
+                ZonedDateTime.now(),
+                1.0,
+                new byte[] {1},
+                Optional.of(1),
+                singletonMap(1, 2),
+                Stream.of(1));
         for (Object value : values) {
             String message = value.getClass().getTypeName() + " has no text";
             assertRejected(() -> service.any(value), message);
@@ -269,12 +274,8 @@ class LockNamesTest {
     @Test
     void g11_eachNameOfACartIsFenced() {
         Shop shop = app.bean(Shop.class);
-        Race race =
-                Race.run(
-                        app,
-                        database,
-                        () -> service.cart(1, asList(2L, 1L), shop::sell),
-                        () -> shop.locked(1, shop::sell));
+        Race race = Race.run(
+                app, database, () -> service.cart(1, asList(2L, 1L), shop::sell), () -> shop.locked(1, shop::sell));
         assertThat(race.b).isNull();
         assertThat(database.sold()).as("%s", race).isEqualTo(1);
         assertThat(database.fences()).isEqualTo(3);
@@ -290,8 +291,7 @@ class LockNamesTest {
 
     @Test
     void aNestedCallOnlyAcquiresTheMissingNames() {
-        List<String> names =
-                app.bean(Locks.class).inTransaction("account/1", status -> service.transfer(1, 2));
+        List<String> names = app.bean(Locks.class).inTransaction("account/1", status -> service.transfer(1, 2));
         assertThat(names).containsExactly("account/1", "account/2");
     }
 
@@ -299,13 +299,11 @@ class LockNamesTest {
     void oppositeTransfersDoNotDeadlock() {
         List<CompletableFuture<Throwable>> threads = new ArrayList<>();
         for (long from : asList(1L, 2L)) {
-            threads.add(
-                    Race.spawn(
-                            () -> {
-                                for (int i = 0; i < 20; i++) {
-                                    service.transfer(from, 3 - from);
-                                }
-                            }));
+            threads.add(Race.spawn(() -> {
+                for (int i = 0; i < 20; i++) {
+                    service.transfer(from, 3 - from);
+                }
+            }));
         }
         threads.forEach(thread -> assertThat(thread.join()).isNull());
     }

@@ -100,14 +100,18 @@ class LockedBeansTest {
 
     @Test
     void aLazyBeanWithAMistakeFailsWhenItIsCreated() {
-        try (App app = new App().beans(WithFinalMethod.class).set("spring.main.lazy-initialization=true").start()) {
+        try (App app = new App()
+                .beans(WithFinalMethod.class)
+                .set("spring.main.lazy-initialization=true")
+                .start()) {
             assertThatThrownBy(() -> app.bean(Job.class)).hasStackTraceContaining("closed():\n  - a final method");
         }
     }
 
     @EnableScheduling
     static class Circular {
-        @Autowired Circular self;
+        @Autowired
+        Circular self;
 
         @Scheduled(fixedDelay = 3_600_000)
         @Locked("job")
@@ -122,7 +126,8 @@ class LockedBeansTest {
     }
 
     static class SelfInjected extends Plain {
-        @Autowired SelfInjected self;
+        @Autowired
+        SelfInjected self;
 
         public List<String> throughProxy() {
             return self.run();
@@ -181,7 +186,9 @@ class LockedBeansTest {
         App app = new App().beans(Valid.class, SelfInjected.class);
         try (App started = app.set("spring.main.allow-circular-references=true").start()) {
             for (String name : new String[] {"lazy", "prototype", "scoped", "lambda", "spy"}) {
-                assertThat(app.context().getBean(name, Job.class).run()).as(name).containsExactly("job");
+                assertThat(app.context().getBean(name, Job.class).run())
+                        .as(name)
+                        .containsExactly("job");
             }
             assertThat(app.bean(SelfInjected.class).throughProxy()).containsExactly("job");
             assertThatThrownBy(() -> app.context().getBean("hiddenMistake"))
@@ -223,7 +230,10 @@ class LockedBeansTest {
     @Tag("slow")
     void aRepositoryTakesTheLocksOfItsInterface() {
         try (Database database = new Database("postgresql");
-                App app = new App(database).with(App.JPA).beans(Repositories.class).start()) {
+                App app = new App(database)
+                        .with(App.JPA)
+                        .beans(Repositories.class)
+                        .start()) {
             Products products = app.bean(Products.class);
             assertThat(products.inDefaultMethod(2)).containsExactly("product/2");
             assertThat(products.findByStock(100)).hasSize(2);

@@ -282,11 +282,10 @@ class LockedMistakesTest {
     @ParameterizedTest
     @MethodSource("methods")
     void theStartReportsExactlyTheMistakesOf(Method method) {
-        List<String> lines =
-                Arrays.stream(report.split("(?m)^@Locked on "))
-                        .filter(paragraph -> paragraph.startsWith(LockedMethod.describe(method)))
-                        .flatMap(paragraph -> Arrays.stream(paragraph.split("\n  - ")).skip(1))
-                        .collect(Collectors.toList());
+        List<String> lines = Arrays.stream(report.split("(?m)^@Locked on "))
+                .filter(paragraph -> paragraph.startsWith(LockedMethod.describe(method)))
+                .flatMap(paragraph -> Arrays.stream(paragraph.split("\n  - ")).skip(1))
+                .collect(Collectors.toList());
         Reports reports = method.getAnnotation(Reports.class);
         String[] expected = reports == null ? new String[0] : reports.value();
         assertThat(lines).hasSameSizeAs(expected);

@@ -110,8 +110,7 @@ class LockedTest {
         other.lock(NAME).acquire(Duration.ofSeconds(20)).close();
     }
 
-    private static <E extends FencelockException> void fails(
-            Class<E> kind, String says, Callable<?> work) {
+    private static <E extends FencelockException> void fails(Class<E> kind, String says, Callable<?> work) {
         E error = assertThrows(kind, work::call);
         assertTrue(error.getMessage().contains(says), error.getMessage());
     }
@@ -129,26 +128,22 @@ class LockedTest {
         use(kind, prepare(kind).beans(ObservedManager.class).start());
         List<String> events = new ArrayList<>();
         app.bean(ObservedManager.class).afterCommit = () -> events.add("commit, free: " + isFree());
-        int stock =
-                shop.locked(
-                        1,
-                        () -> {
-                            afterCommit(() -> events.add("callback, free: " + isFree()));
-                            return shop.sell();
-                        });
+        int stock = shop.locked(1, () -> {
+            afterCommit(() -> events.add("callback, free: " + isFree()));
+            return shop.sell();
+        });
         assertEquals(100, stock);
         assertEquals(Arrays.asList("commit, free: false", "callback, free: false"), events);
         assertTrue(isFree());
     }
 
     private static void afterCommit(Runnable callback) {
-        TransactionSynchronizationManager.registerSynchronization(
-                new TransactionSynchronization() {
-                    @Override
-                    public void afterCommit() {
-                        callback.run();
-                    }
-                });
+        TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronization() {
+            @Override
+            public void afterCommit() {
+                callback.run();
+            }
+        });
     }
 
     @ParameterizedTest
@@ -177,14 +172,11 @@ class LockedTest {
     void anAsyncMethodLocksOnItsOwnThread() throws Exception {
         start("postgresql");
         CountDownLatch returned = new CountDownLatch(1);
-        CompletableFuture<Boolean> free =
-                shop.lockedAndAsync(
-                        1,
-                        () -> {
-                            returned.await();
-                            shop.sell();
-                            return isFree();
-                        });
+        CompletableFuture<Boolean> free = shop.lockedAndAsync(1, () -> {
+            returned.await();
+            shop.sell();
+            return isFree();
+        });
         returned.countDown();
         assertFalse(free.get(20, TimeUnit.SECONDS));
         assertEquals(99, shop.stock());
@@ -207,18 +199,15 @@ class LockedTest {
     @MethodSource("dev.fencelock.spring.Database#kinds")
     void rollingBackToASavepointKeepsOthersOut(String kind) throws Exception {
         start(kind);
-        shop.locked(
-                1,
-                () -> {
-                    Callable<Object> failing =
-                            () -> {
-                                throw new IllegalStateException("no paper for the invoice");
-                            };
-                    assertThrows(IllegalStateException.class, () -> shop.afterSavepoint(failing));
-                    other.forceRelease(NAME);
-                    assertNewerHolderWaits();
-                    return shop.sell();
-                });
+        shop.locked(1, () -> {
+            Callable<Object> failing = () -> {
+                throw new IllegalStateException("no paper for the invoice");
+            };
+            assertThrows(IllegalStateException.class, () -> shop.afterSavepoint(failing));
+            other.forceRelease(NAME);
+            assertNewerHolderWaits();
+            return shop.sell();
+        });
         assertEquals(99, shop.stock());
     }
 
@@ -251,17 +240,15 @@ class LockedTest {
     @Test
     void g11_aCheckedExceptionKeepsItsTypeAndItsCommitIsVerified() {
         start("postgresql");
-        Callable<Object> checked =
-                () -> {
-                    shop.sell();
-                    throw new SQLException("no paper for the invoice");
-                };
+        Callable<Object> checked = () -> {
+            shop.sell();
+            throw new SQLException("no paper for the invoice");
+        };
         assertThrows(SQLException.class, () -> shop.locked(1, checked));
-        Callable<Object> ended =
-                () -> {
-                    app.bean(JdbcTemplate.class).execute("ROLLBACK");
-                    return checked.call();
-                };
+        Callable<Object> ended = () -> {
+            app.bean(JdbcTemplate.class).execute("ROLLBACK");
+            return checked.call();
+        };
         assertThrows(UnfencedException.class, () -> shop.locked(1, ended));
         assertThrows(
                 UnexpectedRollbackException.class,
@@ -273,12 +260,11 @@ class LockedTest {
     @MethodSource("dev.fencelock.spring.Database#kinds")
     void aLockInAnOpenTransactionEndsWithThatTransaction(String kind) throws Exception {
         start(kind);
-        shop.transactional(
-                () -> {
-                    shop.locked(1, shop::sell);
-                    assertFalse(isFree());
-                    return null;
-                });
+        shop.transactional(() -> {
+            shop.locked(1, shop::sell);
+            assertFalse(isFree());
+            return null;
+        });
         assertTrue(isFree());
         assertEquals(99, shop.stock());
         assertEquals(1, shop.fences());
@@ -299,12 +285,11 @@ class LockedTest {
     @Test
     void aTestThatRollsBackMayJoin() throws Exception {
         start("postgresql");
-        shop.transactional(
-                () -> {
-                    TransactionAspectSupport.currentTransactionStatus().setRollbackOnly();
-                    assertEquals(100, shop.locked(1, shop::sell));
-                    return shop.locked(1, shop::sell);
-                });
+        shop.transactional(() -> {
+            TransactionAspectSupport.currentTransactionStatus().setRollbackOnly();
+            assertEquals(100, shop.locked(1, shop::sell));
+            return shop.locked(1, shop::sell);
+        });
         assertTrue(isFree());
         assertEquals(100, shop.stock());
     }
@@ -339,11 +324,8 @@ class LockedTest {
         DataSource source = database.source();
         List<Integer> bodies = new ArrayList<>();
         Race race =
-                Race.run(
-                        app,
-                        () -> false,
-                        () -> shop.locked(1, () -> bodies.add(shop.sell())),
-                        () -> other.lock(NAME).inTransaction(source, connection -> "a newer holder"));
+                Race.run(app, () -> false, () -> shop.locked(1, () -> bodies.add(shop.sell())), () -> other.lock(NAME)
+                        .inTransaction(source, connection -> "a newer holder"));
         assertEquals("A: ok; B: ok", race.toString());
         assertEquals(Collections.singletonList(100), bodies);
         assertEquals(99, shop.stock());
@@ -356,14 +338,11 @@ class LockedTest {
         fails(
                 LockLostException.class,
                 OVERTAKEN,
-                () ->
-                        shop.lockedWithoutTransaction(
-                                1,
-                                () -> {
-                                    shop.locked(1, shop::sell);
-                                    database.run("UPDATE fencelock_fence SET token = token + 1");
-                                    return shop.locked(1, shop::sell);
-                                }));
+                () -> shop.lockedWithoutTransaction(1, () -> {
+                    shop.locked(1, shop::sell);
+                    database.run("UPDATE fencelock_fence SET token = token + 1");
+                    return shop.locked(1, shop::sell);
+                }));
         assertEquals(99, shop.stock());
     }
 
@@ -372,16 +351,14 @@ class LockedTest {
     @MethodSource("dev.fencelock.spring.Database#kinds")
     void aTransactionAfterTheCommitHasItsOwnFence(String kind) throws Exception {
         start(kind);
-        Callable<Integer> overtaken =
-                () -> {
-                    database.run("UPDATE fencelock_fence SET token = token + 1");
-                    return shop.locked(1, shop::sell);
-                };
-        Callable<Integer> first =
-                () -> {
-                    afterCommit(() -> fails(LockLostException.class, OVERTAKEN, overtaken));
-                    return shop.sell();
-                };
+        Callable<Integer> overtaken = () -> {
+            database.run("UPDATE fencelock_fence SET token = token + 1");
+            return shop.locked(1, shop::sell);
+        };
+        Callable<Integer> first = () -> {
+            afterCommit(() -> fails(LockLostException.class, OVERTAKEN, overtaken));
+            return shop.sell();
+        };
         shop.lockedWithoutTransaction(1, () -> shop.locked(1, first));
         assertEquals(99, shop.stock());
     }
@@ -392,16 +369,11 @@ class LockedTest {
         start("postgresql");
         shop.locked(1, shop::sell);
         database.run("UPDATE fencelock_fence SET token = 9000000000000000000");
-        shop.shared(
-                2,
-                () -> {
-                    fails(
-                            LockLostException.class,
-                            OVERTAKEN,
-                            () -> shop.inNewTransaction(() -> shop.locked(1, shop::sell)));
-                    assertTrue(TransactionSynchronizationManager.isCurrentTransactionReadOnly());
-                    return shop.stock();
-                });
+        shop.shared(2, () -> {
+            fails(LockLostException.class, OVERTAKEN, () -> shop.inNewTransaction(() -> shop.locked(1, shop::sell)));
+            assertTrue(TransactionSynchronizationManager.isCurrentTransactionReadOnly());
+            return shop.stock();
+        });
         assertEquals(99, shop.stock());
     }
 
@@ -409,13 +381,11 @@ class LockedTest {
     @MethodSource("dev.fencelock.spring.Database#kinds")
     void anEarlierTransactionThatStaysOpenIsATimeout(String kind) throws Exception {
         start(kind);
-        shop.locked(
-                1,
-                () -> {
-                    other.forceRelease(NAME);
-                    assertNewerHolderWaits();
-                    return shop.sell();
-                });
+        shop.locked(1, () -> {
+            other.forceRelease(NAME);
+            assertNewerHolderWaits();
+            return shop.sell();
+        });
         assertEquals(99, shop.stock());
     }
 
@@ -448,12 +418,11 @@ class LockedTest {
     @Test
     void aCommitThatWouldRollBackQuietlyThrows() throws Exception {
         start("postgresql");
-        Callable<Integer> body =
-                () -> {
-                    int stock = shop.sell();
-                    assertThrows(DataAccessException.class, shop::fail);
-                    return stock;
-                };
+        Callable<Integer> body = () -> {
+            int stock = shop.sell();
+            assertThrows(DataAccessException.class, shop::fail);
+            return stock;
+        };
         fails(UnfencedException.class, "a statement failed", () -> shop.locked(1, body));
         assertEquals(100, shop.stock());
     }
@@ -462,12 +431,11 @@ class LockedTest {
     @MethodSource("dev.fencelock.spring.Database#kinds")
     void sqlThatEndsTheTransactionIsRejected(String kind) throws Exception {
         start(kind);
-        Callable<Integer> body =
-                () -> {
-                    shop.sell();
-                    app.bean(JdbcTemplate.class).execute("ROLLBACK");
-                    return shop.sell();
-                };
+        Callable<Integer> body = () -> {
+            shop.sell();
+            app.bean(JdbcTemplate.class).execute("ROLLBACK");
+            return shop.sell();
+        };
         assertThrows(UnfencedException.class, () -> shop.locked(1, body));
         assertEquals(100, shop.stock());
     }
@@ -476,14 +444,13 @@ class LockedTest {
     @MethodSource("dev.fencelock.spring.Database#kinds")
     void workAfterARollbackInsideTheMethodIsNotCommitted(String kind) throws Exception {
         start(kind);
-        Callable<Integer> body =
-                () -> {
-                    int stock = shop.stock();
-                    DataSourceUtils.getConnection(app.bean(DataSource.class)).rollback();
-                    Race.pause();
-                    shop.write(stock);
-                    return stock;
-                };
+        Callable<Integer> body = () -> {
+            int stock = shop.stock();
+            DataSourceUtils.getConnection(app.bean(DataSource.class)).rollback();
+            Race.pause();
+            shop.write(stock);
+            return stock;
+        };
         Race race = Race.run(app, database, () -> shop.locked(1, body), () -> shop.locked(1, shop::sell));
         assertInstanceOf(UnfencedException.class, race.a, race.toString());
         assertEquals(1, database.sold());
@@ -499,12 +466,10 @@ class LockedTest {
     @Test
     void nothingIsThrownAfterTheCommit() throws Exception {
         start("postgresql");
-        shop.locked(
-                1,
-                () -> {
-                    other.forceRelease(NAME);
-                    return shop.sell();
-                });
+        shop.locked(1, () -> {
+            other.forceRelease(NAME);
+            return shop.sell();
+        });
         assertEquals(99, shop.stock());
     }
 
@@ -520,21 +485,18 @@ class LockedTest {
     void readersAndSemaphoresRunTogether() throws Exception {
         start("postgresql");
         LockOptions reader = LockOptions.defaults().shared();
-        int stock =
-                shop.shared(
-                        1,
-                        () -> {
-                            other.lock(NAME, reader).acquire(Duration.ZERO).close();
-                            assertFalse(other.lock(NAME).tryLock());
-                            return shop.stock();
-                        });
+        int stock = shop.shared(1, () -> {
+            other.lock(NAME, reader).acquire(Duration.ZERO).close();
+            assertFalse(other.lock(NAME).tryLock());
+            return shop.stock();
+        });
         assertEquals(100, stock);
-        shop.lockedByTwo(
-                1,
-                () -> {
-                    other.lock(NAME, LockOptions.defaults().limit(2)).acquire(Duration.ZERO).close();
-                    return shop.transactional(shop::sell);
-                });
+        shop.lockedByTwo(1, () -> {
+            other.lock(NAME, LockOptions.defaults().limit(2))
+                    .acquire(Duration.ZERO)
+                    .close();
+            return shop.transactional(shop::sell);
+        });
         assertEquals(99, shop.stock());
     }
 

@@ -37,22 +37,20 @@ class LostLockTest {
     private void lose() {
         RustLock held = lock.acquire();
         app.other().forceRelease("job");
-        Runnable notice =
-                () -> {
-                    assertThrows(LockLostException.class, held::renew);
-                    assertThrows(LockLostException.class, held::close);
-                };
+        Runnable notice = () -> {
+            assertThrows(LockLostException.class, held::renew);
+            assertThrows(LockLostException.class, held::close);
+        };
         CompletableFuture.runAsync(notice, work -> new Thread(work).start()).join();
     }
 
     @Test
     void aNestedCallReportsTheLossOnceAndTheOuterCallFails() {
-        Runnable outer =
-                () -> {
-                    lose();
-                    assertThrows(LockLostException.class, () -> jobs.run(() -> runs.add("unaware")));
-                    jobs.run(() -> runs.add("afresh"));
-                };
+        Runnable outer = () -> {
+            lose();
+            assertThrows(LockLostException.class, () -> jobs.run(() -> runs.add("unaware")));
+            jobs.run(() -> runs.add("afresh"));
+        };
         assertThrows(LockLostException.class, () -> jobs.run(outer));
         jobs.run(() -> runs.add("next"));
         assertThat(runs).containsExactly("afresh", "next");
@@ -60,7 +58,8 @@ class LostLockTest {
 
     @Test
     void g12AMethodReentersAResumedLockAndPreventsItsDetach() {
-        try (RustLock held = app.bean(Fencelock.class).resume(app.other().acquire("job").detach())) {
+        try (RustLock held =
+                app.bean(Fencelock.class).resume(app.other().acquire("job").detach())) {
             jobs.run(() -> assertThrows(InvalidArgumentException.class, held::detach));
             app.other().resume(held.detach()).close();
         }

@@ -106,16 +106,16 @@ class ManagersTest {
     static class WithAdvisor {
         @Bean
         Advisor byName(TransactionManager manager) {
-            NameMatchMethodPointcutAdvisor advisor =
-                    new NameMatchMethodPointcutAdvisor(
-                            new TransactionInterceptor(manager, new MatchAlwaysTransactionAttributeSource()));
+            NameMatchMethodPointcutAdvisor advisor = new NameMatchMethodPointcutAdvisor(
+                    new TransactionInterceptor(manager, new MatchAlwaysTransactionAttributeSource()));
             advisor.setMappedName("saveOrder*");
             return advisor;
         }
     }
 
     static class WithConfigurer implements TransactionManagementConfigurer {
-        @Autowired DataSource source;
+        @Autowired
+        DataSource source;
 
         @Override
         public TransactionManager annotationDrivenTransactionManager() {
@@ -124,7 +124,8 @@ class ManagersTest {
     }
 
     static class WithConfigurerAndBean implements TransactionManagementConfigurer {
-        @Autowired PlatformTransactionManager manager;
+        @Autowired
+        PlatformTransactionManager manager;
 
         @Override
         public TransactionManager annotationDrivenTransactionManager() {
@@ -180,13 +181,13 @@ class ManagersTest {
             assertEquals(1, database.fences());
             assertEquals(1, east.fences());
 
-            TransactionSynchronization afterFirstCommit =
-                    new TransactionSynchronization() {
-                        @Override
-                        public void afterCommit() {
-                            assertEquals(LockInfo.State.HELD, app.other().inspect(Race.NAME).state());
-                        }
-                    };
+            TransactionSynchronization afterFirstCommit = new TransactionSynchronization() {
+                @Override
+                public void afterCommit() {
+                    assertEquals(
+                            LockInfo.State.HELD, app.other().inspect(Race.NAME).state());
+                }
+            };
             Runnable body = () -> TransactionSynchronizationManager.registerSynchronization(afterFirstCommit);
             shop.plain(1, Executors.callable(body));
         }
@@ -197,12 +198,11 @@ class ManagersTest {
         try (App app = new App(database).with(App.JPA).beans(Shop.class).start()) {
             database.reset(1);
             Shop shop = app.bean(Shop.class);
-            Callable<Object> ended =
-                    () -> {
-                        app.bean(JdbcTemplate.class).execute("ROLLBACK");
-                        shop.sell();
-                        throw new IllegalStateException("no paper for the invoice");
-                    };
+            Callable<Object> ended = () -> {
+                app.bean(JdbcTemplate.class).execute("ROLLBACK");
+                shop.sell();
+                throw new IllegalStateException("no paper for the invoice");
+            };
             Callable<Object> caller = () -> Race.errorOf(() -> shop.fencedWithoutTransaction(1, ended));
             Checks.fails(UnfencedException.class, () -> shop.transactional(caller));
             assertEquals(0, database.sold());
@@ -235,11 +235,10 @@ class ManagersTest {
     @ValueSource(strings = {"postgresql", "mysql"})
     void g11_aPoolWithoutAutoCommitIsFenced(String kind) throws Exception {
         try (Database own = new Database(kind);
-                App app =
-                        new App(own)
-                                .beans(Shop.class)
-                                .set("spring.datasource.hikari.auto-commit=false")
-                                .start()) {
+                App app = new App(own)
+                        .beans(Shop.class)
+                        .set("spring.datasource.hikari.auto-commit=false")
+                        .start()) {
             Checks.sellsOnce(app, own);
         }
     }
@@ -351,13 +350,12 @@ class ManagersTest {
         @Bean
         JtaTransactionManager manager() {
             int[] status = {Status.STATUS_NO_TRANSACTION};
-            InvocationHandler handler =
-                    (self, method, arguments) -> {
-                        if (method.getName().equals("begin")) {
-                            status[0] = Status.STATUS_ACTIVE;
-                        }
-                        return method.getName().equals("getStatus") ? (Object) status[0] : null;
-                    };
+            InvocationHandler handler = (self, method, arguments) -> {
+                if (method.getName().equals("begin")) {
+                    status[0] = Status.STATUS_ACTIVE;
+                }
+                return method.getName().equals("getStatus") ? (Object) status[0] : null;
+            };
             Class<?>[] types = {UserTransaction.class};
             return new JtaTransactionManager(
                     (UserTransaction) Proxy.newProxyInstance(Jta.class.getClassLoader(), types, handler));
@@ -372,14 +370,13 @@ class ManagersTest {
         }
 
         private static <T> T disguise(Class<T> type, Object target) {
-            InvocationHandler handler =
-                    (self, method, arguments) -> {
-                        Object result = AopUtils.invokeJoinpointUsingReflection(target, method, arguments);
-                        if (result instanceof Connection || result instanceof DatabaseMetaData) {
-                            return disguise(method.getReturnType(), result);
-                        }
-                        return method.getName().equals("getDatabaseProductName") ? "Oracle" : result;
-                    };
+            InvocationHandler handler = (self, method, arguments) -> {
+                Object result = AopUtils.invokeJoinpointUsingReflection(target, method, arguments);
+                if (result instanceof Connection || result instanceof DatabaseMetaData) {
+                    return disguise(method.getReturnType(), result);
+                }
+                return method.getName().equals("getDatabaseProductName") ? "Oracle" : result;
+            };
             return type.cast(Proxy.newProxyInstance(Oracle.class.getClassLoader(), new Class<?>[] {type}, handler));
         }
     }

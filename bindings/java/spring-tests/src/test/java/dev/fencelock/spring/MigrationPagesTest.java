@@ -59,7 +59,8 @@ class MigrationPagesTest {
     private static final int CALLS = 2 * THREADS;
     private static final int STOCK = 30;
 
-    @TempDir static Path folder;
+    @TempDir
+    static Path folder;
 
     static class PausingJdbcTemplate extends JdbcTemplate {
         PausingJdbcTemplate(DataSource source) {
@@ -132,12 +133,11 @@ class MigrationPagesTest {
             List<CompletableFuture<Throwable>> threads = new ArrayList<>();
             for (int index = 0; index < THREADS; index++) {
                 App app = index % 2 == 0 ? one : other;
-                Executable calls =
-                        () -> {
-                            start.await();
-                            results.add(serve(app));
-                            results.add(serve(app));
-                        };
+                Executable calls = () -> {
+                    start.await();
+                    results.add(serve(app));
+                    results.add(serve(app));
+                };
                 threads.add(Race.spawn(calls));
             }
             Race.await("all threads", () -> threads.stream().allMatch(CompletableFuture::isDone));
@@ -211,12 +211,11 @@ class MigrationPagesTest {
         @Test
         void theOldLockIsRenewed() {
             String key = id + ":renewed";
-            Supplier<Object> work =
-                    () -> {
-                        redis.persist(key);
-                        Race.await("a renewal", () -> redis.getExpire(key) > 0);
-                        return null;
-                    };
+            Supplier<Object> work = () -> {
+                redis.persist(key);
+                Race.await("a renewal", () -> redis.getExpire(key) > 0);
+                return null;
+            };
             call(old1, "redisLock", "locked", key, work);
         }
 
@@ -255,7 +254,8 @@ class MigrationPagesTest {
             Release before = release(oldCode);
             old1 = before.start(app(url));
             old2 = before.start(app(url));
-            both = release(section("MongoDB", "Roll it out") + newCode + oldCode).start(app(url));
+            both = release(section("MongoDB", "Roll it out") + newCode + oldCode)
+                    .start(app(url));
             after = release(newCode);
             new1 = after.start(app(url));
             new2 = after.start(app(url));

@@ -111,7 +111,10 @@ class MongoSetupsTest {
     @Test
     void g11_aStandaloneServerNamesTheCure() {
         try (MongoShop standalone = new MongoShop("mongodb_standalone");
-                App app = standalone.app().beans(Service.class, MongoShop.Manager.class).start()) {
+                App app = standalone
+                        .app()
+                        .beans(Service.class, MongoShop.Manager.class)
+                        .start()) {
             assertThatThrownBy(() -> buy(app))
                     .isInstanceOf(UnsupportedException.class)
                     .hasMessageContaining("replica set");
@@ -121,18 +124,15 @@ class MongoSetupsTest {
     @Test
     void aServiceWithItsDataInSqlCanAlsoWriteToMongoDb() {
         try (Database sql = new Database("h2");
-                App app =
-                        shop.app()
-                                .with(App.JDBC)
-                                .set("spring.datasource.url=" + sql.url)
-                                .beans(Service.class)
-                                .start()) {
-            app.bean(Service.class)
-                    .transactional(
-                            () -> {
-                                app.bean(JdbcTemplate.class).update("INSERT INTO sale VALUES (1)");
-                                MongoShop.buy(app.bean(MongoTemplate.class));
-                            });
+                App app = shop.app()
+                        .with(App.JDBC)
+                        .set("spring.datasource.url=" + sql.url)
+                        .beans(Service.class)
+                        .start()) {
+            app.bean(Service.class).transactional(() -> {
+                app.bean(JdbcTemplate.class).update("INSERT INTO sale VALUES (1)");
+                MongoShop.buy(app.bean(MongoTemplate.class));
+            });
             assertEquals(1, sql.fences());
             assertEquals(1, shop.sold());
             assertEquals(0, shop.fences());
@@ -152,7 +152,8 @@ class MongoSetupsTest {
     @ValueSource(classes = {RoutingFactory.class, TenantFactory.class})
     void g11_theDatabaseOfATenantIsFenced(Class<?> factory) {
         RoutingFactory.TENANT.set(shop.name);
-        try (App app = new App().beans(factory, MongoShop.Manager.class, Service.class).start()) {
+        try (App app =
+                new App().beans(factory, MongoShop.Manager.class, Service.class).start()) {
             MongoTemplate mongo = new MongoTemplate(app.bean(MongoDatabaseFactory.class));
             app.bean(Service.class).transactional(() -> MongoShop.buy(mongo));
             assertEquals(1, shop.sold());

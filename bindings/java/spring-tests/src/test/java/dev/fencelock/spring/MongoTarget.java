@@ -9,7 +9,9 @@ import org.springframework.data.mongodb.core.MongoTemplate;
 /** The scenarios' target for {@code MongoTemplate} with a {@code MongoTransactionManager}. */
 final class MongoTarget implements ScenarioTest.Target {
     private final MongoShop shop = new MongoShop("mongodb");
-    private final App app = shop.app().beans(Commands.class, MongoShop.Manager.class, Buyer.class).start();
+    private final App app = shop.app()
+            .beans(Commands.class, MongoShop.Manager.class, Buyer.class)
+            .start();
     private final MongoTemplate mongo = app.bean(MongoTemplate.class);
 
     @Override

@@ -80,7 +80,9 @@ class MongoTest {
     @BeforeAll
     static void start() {
         shop = new MongoShop("mongodb");
-        app = shop.app().beans(Commands.class, MongoShop.Manager.class, Service.class).start();
+        app = shop.app()
+                .beans(Commands.class, MongoShop.Manager.class, Service.class)
+                .start();
     }
 
     @AfterAll
@@ -146,13 +148,12 @@ class MongoTest {
     @Test
     void g11_aRepositoryIsFenced() {
         Items items = new MongoRepositoryFactory(mongo).getRepository(Items.class);
-        Runnable buy =
-                () -> {
-                    Item item = items.findAll().get(0);
-                    Race.pause();
-                    item.stock--;
-                    items.save(item);
-                };
+        Runnable buy = () -> {
+            Item item = items.findAll().get(0);
+            Race.pause();
+            item.stock--;
+            items.save(item);
+        };
         assertSecondBuyerWaits(() -> service.transactional(buy));
     }
 
@@ -185,23 +186,21 @@ class MongoTest {
 
     @Test
     void g11_aHolderThatIsOvertakenBetweenTwoTransactionsCannotWrite() {
-        Runnable body =
-                () -> {
-                    service.transactional(() -> MongoShop.stock(mongo));
-                    overtake();
-                    service.transactional(() -> MongoShop.sell(mongo, 1));
-                };
+        Runnable body = () -> {
+            service.transactional(() -> MongoShop.stock(mongo));
+            overtake();
+            service.transactional(() -> MongoShop.sell(mongo, 1));
+        };
         assertThrows(LockLostException.class, () -> service.bare(body));
         assertEquals(1, shop.sold());
     }
 
     @Test
     void g11_aTransactionWithAnOlderSnapshotIsRejected() {
-        Runnable outer =
-                () -> {
-                    MongoShop.stock(mongo);
-                    service.transactional(this::buy);
-                };
+        Runnable outer = () -> {
+            MongoShop.stock(mongo);
+            service.transactional(this::buy);
+        };
         assertThatThrownBy(() -> inTransaction(outer))
                 .isInstanceOf(InvalidArgumentException.class)
                 .hasMessageContaining("REQUIRES_NEW");
@@ -210,11 +209,10 @@ class MongoTest {
 
     @Test
     void aPlainLockJoinsAndLastsUntilTheCommit() {
-        inTransaction(
-                () -> {
-                    service.bare(this::buy);
-                    assertEquals(LockInfo.State.HELD, app.other().inspect(Race.NAME).state());
-                });
+        inTransaction(() -> {
+            service.bare(this::buy);
+            assertEquals(LockInfo.State.HELD, app.other().inspect(Race.NAME).state());
+        });
         assertEquals(Arrays.asList("find", "update", "insert", "commitTransaction"), commands.names);
     }
 
@@ -226,11 +224,10 @@ class MongoTest {
 
     @Test
     void aLockWithItsOwnTransactionWorksInsideAnOlderOne() {
-        Runnable outer =
-                () -> {
-                    MongoShop.stock(mongo);
-                    service.requiresNew(this::buy);
-                };
+        Runnable outer = () -> {
+            MongoShop.stock(mongo);
+            service.requiresNew(this::buy);
+        };
         assertSecondBuyerWaits(() -> inTransaction(outer));
     }
 
@@ -241,13 +238,12 @@ class MongoTest {
 
     @Test
     void g11_aTransactionThatTheServerHasEndedCannotWrite() {
-        Runnable body =
-                () -> {
-                    int stock = MongoShop.stock(mongo);
-                    abortOnTheServer(commands.session);
-                    overtake();
-                    MongoShop.sell(mongo, stock);
-                };
+        Runnable body = () -> {
+            int stock = MongoShop.stock(mongo);
+            abortOnTheServer(commands.session);
+            overtake();
+            MongoShop.sell(mongo, stock);
+        };
         assertThrows(DataAccessException.class, () -> service.transactional(body));
         assertEquals(1, shop.sold());
     }
@@ -255,17 +251,21 @@ class MongoTest {
     @Test
     void theFirstTransactionsOfADatabaseDoNotConflictOverItsCollection() {
         try (MongoShop fresh = new MongoShop("mongodb");
-                App own = fresh.app().beans(MongoShop.Manager.class, Service.class).start()) {
+                App own = fresh.app()
+                        .beans(MongoShop.Manager.class, Service.class)
+                        .start()) {
             Service first = own.bean(Service.class);
-            first.transactional(() -> assertNull(Race.spawn(() -> first.named("cart", () -> {})).join()));
+            first.transactional(() ->
+                    assertNull(Race.spawn(() -> first.named("cart", () -> {})).join()));
             assertEquals(2, fresh.fences());
         }
     }
 
     @Test
     void g11_aTransactionOnASecondaryIsRejected() {
-        TransactionOptions options =
-                TransactionOptions.builder().readPreference(ReadPreference.secondaryPreferred()).build();
+        TransactionOptions options = TransactionOptions.builder()
+                .readPreference(ReadPreference.secondaryPreferred())
+                .build();
         MongoTransactionManager manager = app.bean(MongoTransactionManager.class);
         manager.setOptions(options);
         try {
@@ -285,11 +285,10 @@ class MongoTest {
 
     @Test
     void aTransactionWithoutALockSendsNoOtherCommandsAndCanRollBack() {
-        transactions.executeWithoutResult(
-                status -> {
-                    buy();
-                    status.setRollbackOnly();
-                });
+        transactions.executeWithoutResult(status -> {
+            buy();
+            status.setRollbackOnly();
+        });
         assertEquals(Arrays.asList("find", "update", "insert", "abortTransaction"), commands.names);
         assertEquals(1, shop.stock());
     }

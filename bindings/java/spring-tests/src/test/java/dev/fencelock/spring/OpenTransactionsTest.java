@@ -113,10 +113,10 @@ class OpenTransactionsTest {
     private void start(String kind, String... settings) {
         database = SHARED_DATABASES.computeIfAbsent(kind, Database::new);
         database.reset(100);
-        app =
-                SHARED_APPS.computeIfAbsent(
-                        kind + Arrays.toString(settings),
-                        key -> new App(database).beans(Shop.class, Steps.class).set(settings).start());
+        app = SHARED_APPS.computeIfAbsent(kind + Arrays.toString(settings), key -> new App(database)
+                .beans(Shop.class, Steps.class)
+                .set(settings)
+                .start());
         shop = app.bean(Shop.class);
         steps = app.bean(Steps.class);
     }
@@ -141,16 +141,15 @@ class OpenTransactionsTest {
     private <T> T inOpenTransaction(int level, Callable<T> work) {
         TransactionTemplate template = new TransactionTemplate(app.bean(PlatformTransactionManager.class));
         template.setIsolationLevel(level);
-        return template.execute(
-                status -> {
-                    shop.stock();
-                    try {
-                        return work.call();
-                    } catch (Exception error) {
-                        ReflectionUtils.rethrowRuntimeException(error);
-                        return null;
-                    }
-                });
+        return template.execute(status -> {
+            shop.stock();
+            try {
+                return work.call();
+            } catch (Exception error) {
+                ReflectionUtils.rethrowRuntimeException(error);
+                return null;
+            }
+        });
     }
 
     // A read and a write in two transactions.
@@ -169,12 +168,11 @@ class OpenTransactionsTest {
         CompletableFuture<Void> aHasEnded = new CompletableFuture<>();
         Executable b = () -> buy(read, () -> await(bHasRead, aHasEnded));
         List<CompletableFuture<Throwable>> endOfB = new ArrayList<>();
-        Runnable pauseOfA =
-                () -> {
-                    app.other().forceRelease(Race.NAME);
-                    endOfB.add(Race.spawn(b));
-                    CompletableFuture.anyOf(bHasRead, endOfB.get(0)).join();
-                };
+        Runnable pauseOfA = () -> {
+            app.other().forceRelease(Race.NAME);
+            endOfB.add(Race.spawn(b));
+            CompletableFuture.anyOf(bHasRead, endOfB.get(0)).join();
+        };
         Throwable errorOfA = Race.errorOf(() -> buy(read, pauseOfA));
         aHasEnded.complete(null);
         assertNull(endOfB.get(0).join());
@@ -188,13 +186,11 @@ class OpenTransactionsTest {
     }
 
     private void buy(Callable<Integer> read, Runnable pause) throws Exception {
-        shop.lockedWithoutTransaction(
-                1,
-                () -> {
-                    int stock = read.call();
-                    pause.run();
-                    return shop.locked(1, () -> write(stock));
-                });
+        shop.lockedWithoutTransaction(1, () -> {
+            int stock = read.call();
+            pause.run();
+            return shop.locked(1, () -> write(stock));
+        });
     }
 
     private int write(int stock) {
@@ -209,14 +205,13 @@ class OpenTransactionsTest {
     void g11_aFencedNewTransactionFailsIfTheOuterOneHasDiedAndANewerHolderHasSold(String kind) {
         start(kind);
         database.reset(1);
-        Callable<Object> body =
-                () -> {
-                    int stock = shop.stock();
-                    killOwnSession();
-                    app.other().forceRelease(Race.NAME);
-                    assertNull(Race.spawn(() -> shop.locked(1, shop::sell)).join());
-                    return assertThrows(UnfencedException.class, () -> steps.inNewTransaction(() -> write(stock)));
-                };
+        Callable<Object> body = () -> {
+            int stock = shop.stock();
+            killOwnSession();
+            app.other().forceRelease(Race.NAME);
+            assertNull(Race.spawn(() -> shop.locked(1, shop::sell)).join());
+            return assertThrows(UnfencedException.class, () -> steps.inNewTransaction(() -> write(stock)));
+        };
         assertThrows(RuntimeException.class, () -> shop.locked(1, body));
         assertEquals(1, database.sold());
     }
@@ -224,11 +219,10 @@ class OpenTransactionsTest {
     @Test
     void anApplicationsOwnExceptionKeepsItsType() {
         start("postgresql");
-        Callable<Object> body =
-                () -> {
-                    throw new ResponseStatusException(
-                            HttpStatus.SERVICE_UNAVAILABLE, "try again", new UnfencedException("text"));
-                };
+        Callable<Object> body = () -> {
+            throw new ResponseStatusException(
+                    HttpStatus.SERVICE_UNAVAILABLE, "try again", new UnfencedException("text"));
+        };
         assertThrows(ResponseStatusException.class, () -> shop.locked(1, body));
     }
 
@@ -246,12 +240,11 @@ class OpenTransactionsTest {
     @Test
     void aNewTransactionCanRecordTheFailureOfTheOuterOne() {
         start("postgresql");
-        Callable<Object> body =
-                () -> {
-                    DataAccessException error = assertThrows(DataAccessException.class, shop::fail);
-                    shop.inNewTransaction(shop::sell);
-                    throw error;
-                };
+        Callable<Object> body = () -> {
+            DataAccessException error = assertThrows(DataAccessException.class, shop::fail);
+            shop.inNewTransaction(shop::sell);
+            throw error;
+        };
         assertThrows(DataAccessException.class, () -> shop.locked(1, body));
         assertEquals(99, database.stock());
     }
@@ -278,13 +271,12 @@ class OpenTransactionsTest {
     @Test
     void aJoinedCallKeepsALockThatItsCallerReleasesBeforeTheCommit() throws Exception {
         start("postgresql");
-        Callable<Boolean> work =
-                () -> {
-                    try (RustLock held = app.bean(Fencelock.class).acquire(Race.NAME)) {
-                        shop.plain(1, shop::sell);
-                    }
-                    return isFree();
-                };
+        Callable<Boolean> work = () -> {
+            try (RustLock held = app.bean(Fencelock.class).acquire(Race.NAME)) {
+                shop.plain(1, shop::sell);
+            }
+            return isFree();
+        };
         assertFalse(shop.transactional(work));
     }
 
@@ -293,11 +285,10 @@ class OpenTransactionsTest {
     void g11_aFenceThatASavepointHasUndoneIsWrittenAgain(String kind) {
         start(kind);
         Callable<Integer> undone = () -> Math.negateExact(shop.locked(1, () -> Integer.MIN_VALUE));
-        Callable<Integer> work =
-                () -> {
-                    assertThrows(ArithmeticException.class, () -> shop.afterSavepoint(undone));
-                    return shop.locked(1, shop::sell);
-                };
+        Callable<Integer> work = () -> {
+            assertThrows(ArithmeticException.class, () -> shop.afterSavepoint(undone));
+            return shop.locked(1, shop::sell);
+        };
         Checks.sellsOnce(app, database, () -> inOpenTransaction(Connection.TRANSACTION_READ_COMMITTED, work));
     }
 
@@ -341,16 +332,14 @@ class OpenTransactionsTest {
     @MethodSource(DATABASES)
     void g11_aCallerThatCatchesAnExceptionCanOnlyCommitWithAnIntactFence(String kind) throws Exception {
         start(kind);
-        Callable<Object> failing =
-                () -> {
-                    shop.sell();
-                    throw new IllegalStateException("no paper for the invoice");
-                };
-        Callable<Object> ended =
-                () -> {
-                    app.bean(JdbcTemplate.class).execute("ROLLBACK");
-                    return failing.call();
-                };
+        Callable<Object> failing = () -> {
+            shop.sell();
+            throw new IllegalStateException("no paper for the invoice");
+        };
+        Callable<Object> ended = () -> {
+            app.bean(JdbcTemplate.class).execute("ROLLBACK");
+            return failing.call();
+        };
         Callable<Object> caller = () -> Race.errorOf(() -> shop.fencedWithoutTransaction(1, ended));
         assertThrows(UnexpectedRollbackException.class, () -> shop.transactional(caller));
         assertEquals(0, database.sold());
@@ -362,11 +351,10 @@ class OpenTransactionsTest {
     @MethodSource(DATABASES)
     void aSavepointContainsAFailedStatementOfAJoinedCall(String kind) {
         start(kind);
-        Callable<Integer> work =
-                () -> {
-                    assertThrows(DataAccessException.class, () -> steps.afterSavepoint(Executors.callable(shop::fail)));
-                    return shop.locked(1, shop::sell);
-                };
+        Callable<Integer> work = () -> {
+            assertThrows(DataAccessException.class, () -> steps.afterSavepoint(Executors.callable(shop::fail)));
+            return shop.locked(1, shop::sell);
+        };
         inOpenTransaction(Connection.TRANSACTION_READ_COMMITTED, work);
         assertEquals(1, database.sold());
     }
@@ -388,11 +376,10 @@ class OpenTransactionsTest {
     void g11_aJoinedCallAfterASavepointIsFenced(String kind) {
         start(kind);
         Callable<Integer> failing = () -> Math.toIntExact(shop.sell() + (1L << 40));
-        Callable<Integer> work =
-                () -> {
-                    assertThrows(ArithmeticException.class, () -> shop.afterSavepoint(() -> shop.locked(2, failing)));
-                    return shop.afterSavepoint(() -> steps.afterSavepoint(shop::sell));
-                };
+        Callable<Integer> work = () -> {
+            assertThrows(ArithmeticException.class, () -> shop.afterSavepoint(() -> shop.locked(2, failing)));
+            return shop.afterSavepoint(() -> steps.afterSavepoint(shop::sell));
+        };
         assertEquals(100, inOpenTransaction(Connection.TRANSACTION_READ_COMMITTED, work));
         assertEquals(1, database.sold());
         assertEquals(1, database.fences());
@@ -402,18 +389,16 @@ class OpenTransactionsTest {
     @MethodSource(DATABASES)
     void g11_workAfterACommitTakesItsOwnLock(String kind) {
         start(kind);
-        Callable<Object> work =
-                () -> {
-                    app.context().publishEvent(new Paid(shop::sell));
-                    TransactionSynchronizationManager.registerSynchronization(
-                            new TransactionSynchronization() {
-                                @Override
-                                public void afterCommit() {
-                                    steps.onPaid(new Paid(shop::sell));
-                                }
-                            });
-                    return null;
-                };
+        Callable<Object> work = () -> {
+            app.context().publishEvent(new Paid(shop::sell));
+            TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronization() {
+                @Override
+                public void afterCommit() {
+                    steps.onPaid(new Paid(shop::sell));
+                }
+            });
+            return null;
+        };
         inOpenTransaction(Connection.TRANSACTION_REPEATABLE_READ, work);
         assertEquals(98, database.stock());
         Checks.sellsOnce(app, database, () -> shop.transactional(work));
@@ -423,13 +408,12 @@ class OpenTransactionsTest {
     void g11_aListenerCommitsItsOwnTransactionUnderTheLock() throws Exception {
         start("postgresql");
         List<Integer> stored = new ArrayList<>();
-        Runnable event =
-                () -> {
-                    assertNull(Race.errorOf(() -> steps.unfenced(shop::sell)));
-                    stored.add(database.sold());
-                    assertNull(Race.errorOf(() -> shop.locked(1, shop::sell)));
-                    stored.add(database.sold());
-                };
+        Runnable event = () -> {
+            assertNull(Race.errorOf(() -> steps.unfenced(shop::sell)));
+            stored.add(database.sold());
+            assertNull(Race.errorOf(() -> shop.locked(1, shop::sell)));
+            stored.add(database.sold());
+        };
         shop.transactional(() -> publish(event));
         assertEquals(Arrays.asList(1, 2), stored);
     }
@@ -462,17 +446,16 @@ class OpenTransactionsTest {
     @Test
     void withoutAFenceALockThatIsKnownToBeLostRollsBack() {
         start("postgresql");
-        Callable<Integer> work =
-                () -> {
-                    try (RustLock sameLease = app.bean(Fencelock.class).acquire(Race.NAME)) {
-                        shop.sell();
-                        app.other().forceRelease(Race.NAME);
-                        sameLease.renew();
-                    } catch (LockLostException noticed) {
-                        // The method ignores the loss.
-                    }
-                    return 0;
-                };
+        Callable<Integer> work = () -> {
+            try (RustLock sameLease = app.bean(Fencelock.class).acquire(Race.NAME)) {
+                shop.sell();
+                app.other().forceRelease(Race.NAME);
+                sameLease.renew();
+            } catch (LockLostException noticed) {
+                // The method ignores the loss.
+            }
+            return 0;
+        };
         assertThrows(LockLostException.class, () -> steps.unfenced(work));
         Callable<Integer> lostAfterTheCall = () -> steps.unfenced(shop::sell) + work.call();
         assertThrows(LockLostException.class, () -> shop.transactional(lostAfterTheCall));
@@ -493,9 +476,8 @@ class OpenTransactionsTest {
             frozen.createStatement().execute("SELECT * FROM fencelock_fence FOR UPDATE");
             buyers.add(Race.spawn(() -> shop.locked(1, () -> null)));
             buyers.add(Race.spawn(() -> shop.locked(2, () -> null)));
-            String waiters =
-                    "SELECT count(*) FROM pg_stat_activity"
-                            + " WHERE datname = current_database() AND wait_event_type = 'Lock'";
+            String waiters = "SELECT count(*) FROM pg_stat_activity"
+                    + " WHERE datname = current_database() AND wait_event_type = 'Lock'";
             Race.await("two buyers at their rows", () -> database.number(waiters) == 2);
             assertEquals(100, shop.stock());
             assertFalse(buyers.stream().anyMatch(CompletableFuture::isDone));

@@ -37,7 +37,8 @@ class OwnServerTest {
     private static final String REDIS = App.BOOT == 2 ? "spring.redis." : "spring.data.redis.";
     private static final String MONGODB = App.BOOT == 4 ? "spring.mongodb." : "spring.data.mongodb.";
 
-    @TempDir static Path folder;
+    @TempDir
+    static Path folder;
 
     private static OwnServers servers;
     private static int port;
@@ -45,10 +46,9 @@ class OwnServerTest {
     @BeforeAll
     static void start() throws Exception {
         servers = new OwnServers(folder);
-        port =
-                servers.redis(
-                        "user default on \">" + PASSWORD + "\" >plain ~* &* +@all",
-                        "user shop on \">shop" + PASSWORD + "\" ~* &* +@all");
+        port = servers.redis(
+                "user default on \">" + PASSWORD + "\" >plain ~* &* +@all",
+                "user shop on \">shop" + PASSWORD + "\" ~* &* +@all");
     }
 
     @AfterAll
@@ -104,18 +104,16 @@ class OwnServerTest {
     @ParameterizedTest
     @ValueSource(strings = {"", "s&cret"})
     void sentinels(String password) throws Exception {
-        int sentinel =
-                servers.redis(
-                        "requirepass \"" + password + "\"",
-                        "sentinel monitor shop 127.0.0.1 " + port + " 1",
-                        "sentinel auth-pass shop plain");
-        assertLocksInRedis(
-                redis(
-                        "sentinel.master=shop",
-                        "sentinel.nodes=127.0.0.1:" + sentinel,
-                        "sentinel.password=" + password,
-                        "password=" + PASSWORD,
-                        "database=2"));
+        int sentinel = servers.redis(
+                "requirepass \"" + password + "\"",
+                "sentinel monitor shop 127.0.0.1 " + port + " 1",
+                "sentinel auth-pass shop plain");
+        assertLocksInRedis(redis(
+                "sentinel.master=shop",
+                "sentinel.nodes=127.0.0.1:" + sentinel,
+                "sentinel.password=" + password,
+                "password=" + PASSWORD,
+                "database=2"));
     }
 
     @Test
@@ -165,7 +163,8 @@ class OwnServerTest {
             // This server accepts clients without credentials, so only a wrong password shows that they are sent.
             app = app("Mongo", MONGODB, settings).set(MONGODB + "username=sh@p", MONGODB + "password=wrong");
             try (App wrong = app.start()) {
-                assertThrows(AuthFailedException.class, () -> wrong.bean(Fencelock.class).inspect("a"));
+                assertThrows(AuthFailedException.class, () -> wrong.bean(Fencelock.class)
+                        .inspect("a"));
             }
             admin.getDatabase(database).runCommand(new Document("dropUser", "sh@p"));
         }

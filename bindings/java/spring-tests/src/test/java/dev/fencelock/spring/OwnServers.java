@@ -44,19 +44,20 @@ final class OwnServers implements AutoCloseable {
     private Process start(String program, String arguments) throws IOException {
         List<String> command = new ArrayList<>(Arrays.asList(arguments.split(" ")));
         command.add(0, program);
-        ProcessBuilder builder = new ProcessBuilder(command).directory(folder.toFile()).redirectErrorStream(true);
-        Process process = builder.redirectOutput(folder.resolve(processes.size() + ".log").toFile()).start();
+        ProcessBuilder builder =
+                new ProcessBuilder(command).directory(folder.toFile()).redirectErrorStream(true);
+        Process process = builder.redirectOutput(
+                        folder.resolve(processes.size() + ".log").toFile())
+                .start();
         processes.add(process);
         return process;
     }
 
     private static void awaitPort(Process server, int port) {
-        Race.await(
-                "the port " + port,
-                () -> {
-                    assertTrue(server.isAlive(), "the server has ended");
-                    return Race.errorOf(() -> new Socket("127.0.0.1", port).close()) == null;
-                });
+        Race.await("the port " + port, () -> {
+            assertTrue(server.isAlive(), "the server has ended");
+            return Race.errorOf(() -> new Socket("127.0.0.1", port).close()) == null;
+        });
     }
 
     @Override

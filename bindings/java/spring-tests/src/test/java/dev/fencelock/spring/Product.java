@@ -6,6 +6,8 @@ import jakarta.persistence.Id;
 /** A row of the table {@code product}. */
 @Entity
 public class Product {
-    @Id public Integer id;
+    @Id
+    public Integer id;
+
     public int stock;
 }

@@ -48,11 +48,10 @@ final class Race {
     static Race run(App app, BooleanSupplier isBlocked, Executable a, Executable b) {
         CompletableFuture<Void> paused = new CompletableFuture<>();
         CompletableFuture<Void> resumed = new CompletableFuture<>();
-        AT_PAUSE.set(
-                () -> {
-                    paused.complete(null);
-                    resumed.join();
-                });
+        AT_PAUSE.set(() -> {
+            paused.complete(null);
+            resumed.join();
+        });
         try {
             CompletableFuture<Throwable> first = spawn(a);
             await("A's pause", () -> paused.isDone() || first.getNow(null) != null);

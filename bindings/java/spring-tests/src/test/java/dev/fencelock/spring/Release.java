@@ -29,28 +29,27 @@ final class Release implements AutoCloseable {
     private static final Pattern CLASS = Pattern.compile("^public class (\\w+)", Pattern.MULTILINE);
 
     /** The imports that the pages leave out. */
-    private static final String IMPORTS =
-            Stream.of(
-                            "java.time.*",
-                            "java.util.*",
-                            "java.util.concurrent.*",
-                            "java.util.concurrent.locks.Condition",
-                            "java.util.concurrent.locks.Lock",
-                            "java.util.function.*",
-                            "org.I0Itec.zkclient.*",
-                            "org.bson.Document",
-                            "org.springframework.beans.factory.annotation.*",
-                            "org.springframework.context.annotation.*",
-                            "org.springframework.data.mongodb.*",
-                            "org.springframework.data.mongodb.core.*",
-                            "org.springframework.data.mongodb.core.query.*",
-                            "org.springframework.data.redis.core.*",
-                            "org.springframework.data.redis.core.script.*",
-                            "org.springframework.jdbc.core.*",
-                            "org.springframework.stereotype.*",
-                            "org.springframework.transaction.annotation.*",
-                            "org.springframework.transaction.support.*")
-                    .collect(Collectors.joining("; import ", "import ", ";\n"));
+    private static final String IMPORTS = Stream.of(
+                    "java.time.*",
+                    "java.util.*",
+                    "java.util.concurrent.*",
+                    "java.util.concurrent.locks.Condition",
+                    "java.util.concurrent.locks.Lock",
+                    "java.util.function.*",
+                    "org.I0Itec.zkclient.*",
+                    "org.bson.Document",
+                    "org.springframework.beans.factory.annotation.*",
+                    "org.springframework.context.annotation.*",
+                    "org.springframework.data.mongodb.*",
+                    "org.springframework.data.mongodb.core.*",
+                    "org.springframework.data.mongodb.core.query.*",
+                    "org.springframework.data.redis.core.*",
+                    "org.springframework.data.redis.core.script.*",
+                    "org.springframework.jdbc.core.*",
+                    "org.springframework.stereotype.*",
+                    "org.springframework.transaction.annotation.*",
+                    "org.springframework.transaction.support.*")
+            .collect(Collectors.joining("; import ", "import ", ";\n"));
 
     private final List<String> classes = new ArrayList<>();
     private final List<App> instances = new ArrayList<>();
@@ -78,10 +77,12 @@ final class Release implements AutoCloseable {
             }
         }
         assertEquals(0, ToolProvider.getSystemJavaCompiler().run(null, null, null, command.toArray(new String[0])));
-        loader = new URLClassLoader(new URL[] {folder.toUri().toURL()}, getClass().getClassLoader());
+        loader = new URLClassLoader(
+                new URL[] {folder.toUri().toURL()}, getClass().getClassLoader());
 
         YamlPropertiesFactoryBean yaml = new YamlPropertiesFactoryBean();
-        yaml.setResources(new ByteArrayResource(String.join("", blocks(text, "yaml")).getBytes(UTF_8)));
+        yaml.setResources(
+                new ByteArrayResource(String.join("", blocks(text, "yaml")).getBytes(UTF_8)));
         settings = yaml.getObject().entrySet().stream().map(Object::toString).collect(Collectors.toList());
     }
 

@@ -28,15 +28,14 @@ class ScenarioTest {
     private static final String SOLD_ONCE = "sold once";
     private static final List<String> SQL_DATABASES =
             Arrays.asList("postgresql", "pgbouncer", "mariadb", "mysql", "h2");
-    private static final List<String> SCENARIOS =
-            Arrays.asList(
-                    "Overtaken before the fence",
-                    "Paused after the read",
-                    "Commit inside",
-                    "Caught failure inside",
-                    "Open transaction",
-                    "Two names",
-                    "Frozen holder");
+    private static final List<String> SCENARIOS = Arrays.asList(
+            "Overtaken before the fence",
+            "Paused after the read",
+            "Commit inside",
+            "Caught failure inside",
+            "Open transaction",
+            "Two names",
+            "Frozen holder");
 
     /** A running application with the bean {@link Buyer}, and its library for the database. */
     interface Target extends AutoCloseable {
@@ -191,7 +190,8 @@ class ScenarioTest {
         assertEquals(1, sales.get());
         assertEquals(1, target.sold());
         assertEquals(0, target.stock());
-        assertEquals(LockInfo.State.FREE, target.app().other().inspect(Race.NAME).state());
+        assertEquals(
+                LockInfo.State.FREE, target.app().other().inspect(Race.NAME).state());
     }
 
     private static String outcome(Throwable error) {
@@ -225,11 +225,10 @@ class ScenarioTest {
 
     /** Pauses A in an advice between the lock and the transaction. */
     private Throwable overtakenBeforeTheFence() {
-        MethodInterceptor pause =
-                call -> {
-                    Race.pause();
-                    return call.proceed();
-                };
+        MethodInterceptor pause = call -> {
+            Race.pause();
+            return call.proceed();
+        };
         Advised proxy = (Advised) buyer;
         proxy.addAdvice(proxy.indexOf(target.app().bean(TransactionInterceptor.class)), pause);
         try {
@@ -289,11 +288,9 @@ class ScenarioTest {
     private boolean readAndLock() throws Exception {
         assertEquals(1, target.read());
         Race.pause();
-        return buyer.locked(
-                1,
-                () -> {
-                    target.refresh();
-                    return buyAfterB();
-                });
+        return buyer.locked(1, () -> {
+            target.refresh();
+            return buyAfterB();
+        });
     }
 }

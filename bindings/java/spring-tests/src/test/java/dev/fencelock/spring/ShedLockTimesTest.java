@@ -82,10 +82,13 @@ class ShedLockTimesTest {
     @Tag("slow")
     @ExtendWith(OutputCaptureExtension.class)
     void aFailedReleaseIsLoggedAndNotThrown(@TempDir Path folder, CapturedOutput output) throws IOException {
-        LoggingSystem.get(getClass().getClassLoader()).setLogLevel(provider.getClass().getName(), LogLevel.WARN);
+        LoggingSystem.get(getClass().getClassLoader())
+                .setLogLevel(provider.getClass().getName(), LogLevel.WARN);
         try (OwnServers servers = new OwnServers(folder);
                 Fencelock own = Fencelock.connect("redis://127.0.0.1:" + servers.redis())) {
-            SimpleLock lock = new FencelockLockProvider(own).lock(job(HOUR, Duration.ZERO)).get();
+            SimpleLock lock = new FencelockLockProvider(own)
+                    .lock(job(HOUR, Duration.ZERO))
+                    .get();
             servers.close();
             lock.unlock();
             assertTrue(output.getAll().contains("lock \"job\" was not released"), output.getAll());
@@ -103,7 +106,10 @@ class ShedLockTimesTest {
     void lockAtLeastForOutlastsTheClient() {
         for (Duration atLeast : new Duration[] {HOUR, TWO_DAYS}) {
             try (Fencelock own = Fencelock.connect(url)) {
-                new FencelockLockProvider(own).lock(job(TWO_DAYS, atLeast)).get().unlock();
+                new FencelockLockProvider(own)
+                        .lock(job(TWO_DAYS, atLeast))
+                        .get()
+                        .unlock();
             }
             assertFalse(provider.lock(job(HOUR, Duration.ZERO)).isPresent(), atLeast.toString());
             other.forceRelease("job");
@@ -120,7 +126,9 @@ class ShedLockTimesTest {
     void keepAliveExtendsTheLock() {
         ScheduledThreadPoolExecutor timer = new ScheduledThreadPoolExecutor(1);
         try {
-            SimpleLock lock = new KeepAliveLockProvider(provider, timer).lock(job(HOUR, Duration.ZERO)).get();
+            SimpleLock lock = new KeepAliveLockProvider(provider, timer)
+                    .lock(job(HOUR, Duration.ZERO))
+                    .get();
             Runnable extension = timer.getQueue().peek();
             extension.run();
             assertFalse(((Future<?>) extension).isDone());

@@ -77,9 +77,8 @@ class ShutdownTest {
         }
         if (kind.equals("shedlock")) {
             DefaultLockingTaskExecutor tasks = new DefaultLockingTaskExecutor(app.bean(LockProvider.class));
-            return (name, work) ->
-                    tasks.executeWithLock(
-                            work, new LockConfiguration(Instant.now(), name, Duration.ofHours(1), Duration.ZERO));
+            return (name, work) -> tasks.executeWithLock(
+                    work, new LockConfiguration(Instant.now(), name, Duration.ofHours(1), Duration.ZERO));
         }
         Function<Object, Lock> registry = app.bean(LockRegistry.class)::obtain;
         return (name, work) -> {
@@ -102,12 +101,13 @@ class ShutdownTest {
             Pool pool = app.bean(Pool.class);
             Way way = way(kind, app);
             CompletableFuture<State> seen = new CompletableFuture<>();
-            Runnable work =
-                    () -> {
-                        Race.spawn(app.context()::close);
-                        pool.isWaiting.join();
-                        way.run("further", () -> seen.complete(app.other().inspect("job").state()));
-                    };
+            Runnable work = () -> {
+                Race.spawn(app.context()::close);
+                pool.isWaiting.join();
+                way.run(
+                        "further",
+                        () -> seen.complete(app.other().inspect("job").state()));
+            };
             CompletableFuture.runAsync(() -> way.run("job", work), pool).join();
             assertEquals(State.HELD, seen.getNow(null));
             Race.await("the client's end", client::isClosed);
@@ -121,13 +121,15 @@ class ShutdownTest {
         try (App app = new App().beans(Pool.class, Jobs.class).set(lazy).start()) {
             Pool pool = app.bean(Pool.class);
             Jobs jobs = app.bean(Jobs.class);
-            CompletableFuture<Void> done =
-                    CompletableFuture.runAsync(
-                            () -> {
-                                pool.isWaiting.join();
-                                jobs.run("job", () -> assertEquals(State.HELD, app.other().inspect("job").state()));
-                            },
-                            pool);
+            CompletableFuture<Void> done = CompletableFuture.runAsync(
+                    () -> {
+                        pool.isWaiting.join();
+                        jobs.run(
+                                "job",
+                                () -> assertEquals(
+                                        State.HELD, app.other().inspect("job").state()));
+                    },
+                    pool);
             app.context().close();
             done.join();
         }
@@ -137,12 +139,13 @@ class ShutdownTest {
     void aMethodThatOutlastsTheContextKeepsItsLock() {
         try (App app = new App().beans(Jobs.class).start()) {
             Jobs jobs = app.bean(Jobs.class);
-            jobs.run(
-                    "job",
-                    () -> {
-                        assertNull(Race.spawn(app.context()::close).join());
-                        jobs.run("further", () -> assertEquals(State.HELD, app.other().inspect("job").state()));
-                    });
+            jobs.run("job", () -> {
+                assertNull(Race.spawn(app.context()::close).join());
+                jobs.run(
+                        "further",
+                        () -> assertEquals(
+                                State.HELD, app.other().inspect("job").state()));
+            });
             assertEquals(State.FREE, app.other().inspect("job").state());
         }
     }
@@ -164,18 +167,14 @@ class ShutdownTest {
             App app = new App().beans(Jobs.class);
             app.set("fencelock.url=" + arguments[0], "fencelock.ttl=1h", "spring.main.register-shutdown-hook=true");
             Jobs jobs = app.start().bean(Jobs.class);
-            SpringApplication.getShutdownHandlers()
-                    .add(
-                            () -> {
-                                System.out.println("closed");
-                                assertNull(Race.errorOf(System.in::read));
-                            });
-            jobs.run(
-                    arguments[1],
-                    () -> {
-                        System.out.println("running");
-                        new CompletableFuture<>().join();
-                    });
+            SpringApplication.getShutdownHandlers().add(() -> {
+                System.out.println("closed");
+                assertNull(Race.errorOf(System.in::read));
+            });
+            jobs.run(arguments[1], () -> {
+                System.out.println("running");
+                new CompletableFuture<>().join();
+            });
         }
     }
 

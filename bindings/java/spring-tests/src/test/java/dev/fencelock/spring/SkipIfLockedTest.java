@@ -101,7 +101,8 @@ class SkipIfLockedTest {
             try (App started = instance.start()) {
                 assertThat(instance.bean(ScheduledTaskHolder.class).getScheduledTasks())
                         .singleElement()
-                        .satisfies(scheduled -> scheduled.getTask().getRunnable().run());
+                        .satisfies(
+                                scheduled -> scheduled.getTask().getRunnable().run());
             }
         }
         assertThat(Report.RUNS).hasValue(1);
@@ -116,23 +117,21 @@ class SkipIfLockedTest {
     @Test
     void theLockLastsThroughTheCallbacksAfterTheCommit() throws Exception {
         List<LockInfo.State> states = new ArrayList<>();
-        TransactionSynchronization callback =
-                new TransactionSynchronization() {
-                    @Override
-                    public void beforeCompletion() {
-                        states.add(app.other().inspect(Race.NAME).state());
-                    }
+        TransactionSynchronization callback = new TransactionSynchronization() {
+            @Override
+            public void beforeCompletion() {
+                states.add(app.other().inspect(Race.NAME).state());
+            }
 
-                    @Override
-                    public void afterCommit() {
-                        beforeCompletion();
-                    }
-                };
-        jobs.run(
-                () -> {
-                    TransactionSynchronizationManager.registerSynchronization(callback);
-                    return null;
-                });
+            @Override
+            public void afterCommit() {
+                beforeCompletion();
+            }
+        };
+        jobs.run(() -> {
+            TransactionSynchronizationManager.registerSynchronization(callback);
+            return null;
+        });
         assertThat(states).containsExactly(LockInfo.State.HELD, LockInfo.State.HELD);
         assertThat(app.other().inspect(Race.NAME).state()).isEqualTo(LockInfo.State.FREE);
     }
@@ -155,13 +154,13 @@ class SkipIfLockedTest {
 
     @Test
     void aBlockedFenceIsNotASkip() throws Exception {
-        try (App impatient = new App(database).beans(Jobs.class).set("fencelock.timeout=0s").start()) {
-            Throwable error =
-                    jobs.run(
-                            () -> {
-                                app.other().forceRelease(Race.NAME);
-                                return Race.spawn(() -> impatient.bean(Jobs.class).run(() -> "ran")).join();
-                            });
+        try (App impatient =
+                new App(database).beans(Jobs.class).set("fencelock.timeout=0s").start()) {
+            Throwable error = jobs.run(() -> {
+                app.other().forceRelease(Race.NAME);
+                return Race.spawn(() -> impatient.bean(Jobs.class).run(() -> "ran"))
+                        .join();
+            });
             assertThat(error).isInstanceOf(LockTimeoutException.class).hasMessageContaining("earlier holder");
         }
     }
@@ -182,7 +181,10 @@ class SkipIfLockedTest {
         String option = backend.equals("redis") ? "fl.prefix=" : "fl.collection=fencelock.";
         url += (url.contains("?") ? "&" : "?") + option + database.name;
         try (Database own = new Database("postgresql");
-                App instance = new App(own).beans(Jobs.class).set("fencelock.url=" + url).start()) {
+                App instance = new App(own)
+                        .beans(Jobs.class)
+                        .set("fencelock.url=" + url)
+                        .start()) {
             Jobs onBackend = instance.bean(Jobs.class);
             for (int i = 0; i < 30; i++) {
                 assertThat(onBackend.run(() -> "ran")).isEqualTo("ran");

@@ -26,7 +26,10 @@ abstract class SqlTarget implements ScenarioTest.Target {
 
     SqlTarget start(String kind) {
         database = new Database(kind);
-        app = new App(database).with(autoConfigurations).beans(ScenarioTest.Buyer.class).start();
+        app = new App(database)
+                .with(autoConfigurations)
+                .beans(ScenarioTest.Buyer.class)
+                .start();
         return this;
     }
 
@@ -41,11 +44,10 @@ abstract class SqlTarget implements ScenarioTest.Target {
 
     @Override
     public void commit() {
-        jdbc().execute(
-                        (Connection connection) -> {
-                            connection.commit();
-                            return null;
-                        });
+        jdbc().execute((Connection connection) -> {
+            connection.commit();
+            return null;
+        });
     }
 
     @Override

@@ -44,11 +44,13 @@ class StarterGuardTest {
 
     private static void assertLocks(ConfigurableApplicationContext context) {
         Fencelock client = context.getBean(Fencelock.class);
-        assertEquals(State.HELD, context.getBean(Service.class).run(() -> client.inspect("job").state()));
+        assertEquals(State.HELD, context.getBean(Service.class).run(() -> client.inspect("job")
+                .state()));
     }
 
     private static void assertRejected(Executable start) {
-        String message = NestedExceptionUtils.getMostSpecificCause(assertThrows(Exception.class, start)).getMessage();
+        String message = NestedExceptionUtils.getMostSpecificCause(assertThrows(Exception.class, start))
+                .getMessage();
         assertTrue(message.contains("@ImportAutoConfiguration(FencelockAutoConfiguration.class)"), message);
     }
 
@@ -93,7 +95,8 @@ class StarterGuardTest {
     /** Returns the class path of an application that has only the starter. */
     private static List<String> bareClassPath() {
         List<String> files = Jvm.classPath();
-        files.removeIf(file -> !BareApplication.NEEDED.matcher(new File(file).getName()).lookingAt());
+        files.removeIf(file ->
+                !BareApplication.NEEDED.matcher(new File(file).getName()).lookingAt());
         return files;
     }
 

@@ -31,18 +31,17 @@ class Statements {
     }
 
     private <T> T recording(Class<T> type, Object target) {
-        InvocationHandler handler =
-                (self, method, arguments) -> {
-                    if (method.getName().equals("equals")) {
-                        return self == arguments[0];
-                    }
-                    if (method.getName().matches("execute.*|commit|rollback|setAutoCommit|.*Savepoint")) {
-                        calls.add(method.getName());
-                    }
-                    Object result = AopUtils.invokeJoinpointUsingReflection(target, method, arguments);
-                    boolean canExecute = result instanceof Connection || result instanceof Statement;
-                    return canExecute ? recording(method.getReturnType(), result) : result;
-                };
+        InvocationHandler handler = (self, method, arguments) -> {
+            if (method.getName().equals("equals")) {
+                return self == arguments[0];
+            }
+            if (method.getName().matches("execute.*|commit|rollback|setAutoCommit|.*Savepoint")) {
+                calls.add(method.getName());
+            }
+            Object result = AopUtils.invokeJoinpointUsingReflection(target, method, arguments);
+            boolean canExecute = result instanceof Connection || result instanceof Statement;
+            return canExecute ? recording(method.getReturnType(), result) : result;
+        };
         return type.cast(Proxy.newProxyInstance(getClass().getClassLoader(), new Class<?>[] {type}, handler));
     }
 }

@@ -22,7 +22,8 @@ class VersionsTest {
     @Test
     void fencelockComesFromThisCheckout() throws Exception {
         for (Class<?> type : new Class<?>[] {Fencelock.class, Locked.class}) {
-            Path file = Paths.get(type.getProtectionDomain().getCodeSource().getLocation().toURI());
+            Path file = Paths.get(
+                    type.getProtectionDomain().getCodeSource().getLocation().toURI());
             assertTrue(file.toRealPath().startsWith(Paths.get("..").toRealPath()), file.toString());
         }
     }

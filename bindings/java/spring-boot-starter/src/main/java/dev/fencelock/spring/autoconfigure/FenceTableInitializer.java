@@ -42,10 +42,9 @@ final class FenceTableInitializer implements SmartInitializingSingleton {
     static final class IsNeeded implements Condition {
         @Override
         public boolean matches(ConditionContext context, AnnotatedTypeMetadata metadata) {
-            InitializeSchema mode =
-                    Binder.get(context.getEnvironment())
-                            .bind("fencelock.jdbc.initialize-schema", InitializeSchema.class)
-                            .orElse(InitializeSchema.EMBEDDED);
+            InitializeSchema mode = Binder.get(context.getEnvironment())
+                    .bind("fencelock.jdbc.initialize-schema", InitializeSchema.class)
+                    .orElse(InitializeSchema.EMBEDDED);
             boolean hasH2 = ClassUtils.isPresent("org.h2.Driver", context.getClassLoader());
             return mode == InitializeSchema.ALWAYS || mode == InitializeSchema.EMBEDDED && hasH2;
         }

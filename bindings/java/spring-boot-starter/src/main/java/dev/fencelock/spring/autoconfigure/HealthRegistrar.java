@@ -23,13 +23,12 @@ final class HealthRegistrar implements ImportBeanDefinitionRegistrar, Environmen
     private static final String BEAN = "fencelockHealthIndicator";
 
     /** The interface of this Spring Boot, or null without Actuator. */
-    private static final Class<?> INDICATOR =
-            Stream.of("health.contributor", "actuate.health")
-                    .map(part -> "org.springframework.boot." + part + ".HealthIndicator")
-                    .filter(name -> ClassUtils.isPresent(name, HealthRegistrar.class.getClassLoader()))
-                    .findFirst()
-                    .map(name -> ClassUtils.resolveClassName(name, HealthRegistrar.class.getClassLoader()))
-                    .orElse(null);
+    private static final Class<?> INDICATOR = Stream.of("health.contributor", "actuate.health")
+            .map(part -> "org.springframework.boot." + part + ".HealthIndicator")
+            .filter(name -> ClassUtils.isPresent(name, HealthRegistrar.class.getClassLoader()))
+            .findFirst()
+            .map(name -> ClassUtils.resolveClassName(name, HealthRegistrar.class.getClassLoader()))
+            .orElse(null);
 
     private boolean isEnabled;
 
@@ -52,9 +51,7 @@ final class HealthRegistrar implements ImportBeanDefinitionRegistrar, Environmen
 
     static Object indicator(Fencelock client) {
         return Proxy.newProxyInstance(
-                INDICATOR.getClassLoader(),
-                new Class<?>[] {INDICATOR},
-                (proxy, method, arguments) -> {
+                INDICATOR.getClassLoader(), new Class<?>[] {INDICATOR}, (proxy, method, arguments) -> {
                     switch (method.getName()) {
                         case "equals":
                             return proxy == arguments[0];
@@ -76,10 +73,9 @@ final class HealthRegistrar implements ImportBeanDefinitionRegistrar, Environmen
             client.inspect("health");
         } catch (FencelockException error) {
             LogFactory.getLog(HealthRegistrar.class).warn("fencelock's health check failed", error);
-            builder =
-                    withDetails
-                            ? builder.getClass().getMethod("down", Throwable.class).invoke(builder, error)
-                            : builder.getClass().getMethod("down").invoke(builder);
+            builder = withDetails
+                    ? builder.getClass().getMethod("down", Throwable.class).invoke(builder, error)
+                    : builder.getClass().getMethod("down").invoke(builder);
         }
         return builder.getClass().getMethod("build").invoke(builder);
     }

@@ -95,7 +95,8 @@ final class ServerUrl {
         for (String name : names) {
             if (has(name)) {
                 Class<?> type = properties.getWrappedClass();
-                String prefix = AnnotationUtils.findAnnotation(type, ConfigurationProperties.class).prefix();
+                String prefix = AnnotationUtils.findAnnotation(type, ConfigurationProperties.class)
+                        .prefix();
                 throw new InvalidArgumentException(prefix + "." + name + " is set");
             }
         }
@@ -167,7 +168,8 @@ final class ServerUrl {
             // A password has an unescaped `?` or `@`, so no part after the scheme is safe to show.
             return url.substring(0, url.indexOf(':') + 1);
         }
-        List<String> shown = new ArrayList<>(Arrays.asList(url.substring(beforeOptions.length()).split("[?&]")));
+        List<String> shown = new ArrayList<>(
+                Arrays.asList(url.substring(beforeOptions.length()).split("[?&]")));
         shown.removeIf(option -> !option.matches("fl\\.(prefix|collection|root)=.*"));
         return withOptions(beforeOptions.replaceFirst("(?s)(:/*).*@", "$1"), shown);
     }

@@ -16,10 +16,8 @@ import org.springframework.util.ClassUtils;
 
 /** Finds the JDBC connections of a transaction. This class needs spring-jdbc. */
 final class JdbcConnections {
-    private static final List<String> ROUTERS =
-            Arrays.asList(
-                    AbstractRoutingDataSource.class.getName(),
-                    "com.baomidou.dynamic.datasource.DynamicRoutingDataSource");
+    private static final List<String> ROUTERS = Arrays.asList(
+            AbstractRoutingDataSource.class.getName(), "com.baomidou.dynamic.datasource.DynamicRoutingDataSource");
 
     private JdbcConnections() {}
 

@@ -22,9 +22,8 @@ import org.springframework.util.ClassUtils;
 /** The fence of one locked call, in each database of the call's transaction. */
 public final class TransactionFence {
     private static final boolean HAS_JDBC = isPresent("org.springframework.jdbc.datasource.ConnectionHolder");
-    private static final boolean HAS_MONGODB =
-            isPresent("com.mongodb.client.MongoClient")
-                    && isPresent("org.springframework.data.mongodb.MongoDatabaseFactory");
+    private static final boolean HAS_MONGODB = isPresent("com.mongodb.client.MongoClient")
+            && isPresent("org.springframework.data.mongodb.MongoDatabaseFactory");
 
     /** The last write of each lease in each database, until its transaction ends. */
     private static final Map<Object, Write> OPEN = new ConcurrentHashMap<>();
@@ -145,9 +144,8 @@ public final class TransactionFence {
         try {
             fence.checkJoin(bound.session);
         } catch (InvalidArgumentException snapshot) {
-            throw new InvalidArgumentException(
-                    snapshot.getMessage() + ". In Spring, put all names on the method that begins the transaction,"
-                            + " or use REQUIRES_NEW");
+            throw new InvalidArgumentException(snapshot.getMessage()
+                    + ". In Spring, put all names on the method that begins the transaction," + " or use REQUIRES_NEW");
         }
     }
 

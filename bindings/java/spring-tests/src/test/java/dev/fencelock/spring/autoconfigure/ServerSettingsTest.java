@@ -28,7 +28,8 @@ import org.springframework.util.ClassUtils;
 
 /** Tests, without a server, the URL for Spring Boot's properties, and the settings that stop the start. */
 class ServerSettingsTest {
-    private static final int BOOT = Integer.parseInt(SpringBootVersion.getVersion().split("\\.")[0]);
+    private static final int BOOT =
+            Integer.parseInt(SpringBootVersion.getVersion().split("\\.")[0]);
     private static final String REDIS = BOOT == 2 ? "spring.redis." : "spring.data.redis.";
     private static final String MONGODB = BOOT == 4 ? "spring.mongodb." : "spring.data.mongodb.";
     private static final String REDIS_TLS = BOOT == 2 ? "ssl=true" : "ssl.enabled=true";
@@ -42,7 +43,8 @@ class ServerSettingsTest {
                 app = app.withConfiguration(AutoConfigurations.of(ClassUtils.resolveClassName(name, null)));
             }
         }
-        return app.withPropertyValues(Arrays.stream(settings).map(prefix::concat).toArray(String[]::new));
+        return app.withPropertyValues(
+                Arrays.stream(settings).map(prefix::concat).toArray(String[]::new));
     }
 
     private static ApplicationContextRunner redis(String... settings) {
@@ -54,19 +56,16 @@ class ServerSettingsTest {
     }
 
     private static void assertUrl(String url, ApplicationContextRunner app) {
-        app.run(
-                context -> {
-                    assertEquals(url, ClientFactory.urlOf(context));
-                    ClientFactory.connect(new FencelockProperties(), context).close();
-                });
+        app.run(context -> {
+            assertEquals(url, ClientFactory.urlOf(context));
+            ClientFactory.connect(new FencelockProperties(), context).close();
+        });
     }
 
     private static void assertRejected(String reason, ApplicationContextRunner app) {
-        app.run(
-                context ->
-                        assertThatThrownBy(() -> ClientFactory.connect(new FencelockProperties(), context))
-                                .isInstanceOf(InvalidConfigurationPropertyValueException.class)
-                                .hasMessageContainingAll(reason, "Set fencelock.url"));
+        app.run(context -> assertThatThrownBy(() -> ClientFactory.connect(new FencelockProperties(), context))
+                .isInstanceOf(InvalidConfigurationPropertyValueException.class)
+                .hasMessageContainingAll(reason, "Set fencelock.url"));
     }
 
     @Test
@@ -118,7 +117,8 @@ class ServerSettingsTest {
         assertRejected(reason, redis().withBean("own", LettuceConnectionFactory.class));
         assertRejected(reason, redis().withBean("own", RedisStandaloneConfiguration.class));
         assertRejected(reason, mongoDb().withBean("own", MongoClient.class, () -> MongoClients.create()));
-        assertRejected(reason, mongoDb().withBean("own", MongoClientSettings.class, MongoClientSettings.builder()::build));
+        assertRejected(
+                reason, mongoDb().withBean("own", MongoClientSettings.class, MongoClientSettings.builder()::build));
     }
 
     @Test
@@ -153,7 +153,8 @@ class ServerSettingsTest {
 
     @Test
     void otherTlsSettingsStopTheStart() {
-        assertRejected("javax.net.ssl.trustStore", redis(REDIS_TLS).withSystemProperties("javax.net.ssl.trustStore=own"));
+        assertRejected(
+                "javax.net.ssl.trustStore", redis(REDIS_TLS).withSystemProperties("javax.net.ssl.trustStore=own"));
         assertRejected("tlsInsecure", mongoDb("uri=mongodb://a.invalid/?tls=true&tlsInsecure=true"));
     }
 
