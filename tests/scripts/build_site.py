@@ -17,6 +17,7 @@ INDEX = ROOT / "core" / "docs" / "README.md"
 SITE = ROOT / "target" / "site"
 SOURCE = SITE / "source"
 LINK = re.compile(r"\[([^\]]*)\]\(([^)\s]+)\)")
+DEFINITION = re.compile(r"^(\[[^\]]+\]): (\S+)$", re.MULTILINE)
 ITEM = re.compile(r"^( *- \[.*?\]\(([^)#]+\.md)\)).*$", re.MULTILINE)
 
 BOOK = """
@@ -49,6 +50,8 @@ def convert(page: Path, pages: set[Path]) -> str:
         return f'<pre class="mermaid">\n{html.escape(found[1])}</pre>'
 
     text = re.sub(r"^```mermaid\n(.*?)^```$", picture, page.read_text("utf-8"), flags=re.M | re.S)
+    for label, target in DEFINITION.findall(text):
+        text = DEFINITION.sub("", text).replace(label, f"{label}({target})")
     return LINK.sub(link, text)
 
 
