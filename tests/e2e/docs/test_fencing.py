@@ -14,6 +14,8 @@ from moto.server import ThreadedMotoServer
 from pymongo import MongoClient
 from redis import Redis
 
+pytestmark = pytest.mark.slow
+
 PAGE = "core/docs/databases.md"
 
 
@@ -62,7 +64,8 @@ def test_sql_one_row(database: sqlite3.Connection) -> None:
 
 def test_sql_several_rows(database: sqlite3.Connection) -> None:
     code = pages.code(PAGE, "sql", "SQL, several rows or tables")
-    prepare, *transaction = programs.statements(code)
+    table = pages.code("core/docs/fence.md", "sql", "Create the table once")
+    prepare, *transaction = programs.statements(table + code)
     assert (transaction[0], transaction[-1]) == ("BEGIN", "COMMIT")
     database.execute(prepare)
 
