@@ -88,7 +88,8 @@ def test_g1_a_forged_notification_grants_no_file_lock(tmp_path: Path) -> None:
             assert waiter.poll() is None
         with socket.socket(type=socket.SOCK_DGRAM) as forger:
             for port in [int(inbox.read_text()) for inbox in tmp_path.glob("wake-*")]:
-                forger.sendto(f"{queue[0]['owner']} {2**53 - 1}\n".encode(), ("127.0.0.1", port))
+                for event in ("poll", 2**53 - 1):
+                    forger.sendto(f"{queue[0]['owner']} {event}\n".encode(), ("127.0.0.1", port))
         assert waiter.wait(HANG_TIMEOUT) == 1
         holder.kill()
 
