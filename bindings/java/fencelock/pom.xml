@@ -201,4 +201,19 @@
       </plugin>
     </plugins>
   </build>
+
+  <profiles>
+    <!-- `make test-spring` runs next to `make test-java`, so it must not compile these tests either. -->
+    <profile>
+      <id>already-compiled</id>
+      <activation>
+        <property>
+          <name>maven.main.skip</name>
+        </property>
+      </activation>
+      <properties>
+        <maven.test.skip>true</maven.test.skip>
+      </properties>
+    </profile>
+  </profiles>
 </project>
