@@ -32,6 +32,11 @@ fn the_quorum_keeps_its_promises() {
 }
 
 #[test]
+fn a_dead_connection_is_replaced_in_time_if_a_later_request_times_out_first() {
+    run(59_061_600_008_816);
+}
+
+#[test]
 fn a_seed_repeats_its_history_on_any_thread_and_in_any_order() {
     let fingerprint = |seed| run(seed).fingerprint;
     let backwards = thread::spawn(move || Vec::from_iter((1000..1008).rev().map(fingerprint)));

@@ -42,7 +42,7 @@ pub(crate) struct Connection {
     state: Arc<SocketState>,
     /// The time of the last request, in nanoseconds of [`Instant`].
     last_used: AtomicU64,
-    /// The send time of the first request that timed out, and the socket's `read_count` at that
+    /// The send time of the earliest request that timed out, and the socket's `read_count` at that
     /// time.
     first_timed_out_request: Mutex<Option<(Instant, u64)>>,
     is_suspect: AtomicBool,
@@ -276,7 +276,10 @@ impl Drop for InFlightGuard<'_> {
         let silent = self.read_count == self.connection.state.read_count();
         if !self.is_complete && silent && self.sent_at.until(Instant::now()) >= MAX_WRITE_DELAY {
             let mut first_timed_out_request = self.connection.first_timed_out_request();
-            if first_timed_out_request.is_none_or(|(_, read_count)| read_count != self.read_count) {
+            // Timeouts differ, so an earlier request can time out after a later one.
+            if first_timed_out_request.is_none_or(|(sent, read_count)| {
+                read_count != self.read_count || self.sent_at < sent
+            }) {
                 *first_timed_out_request = Some((self.sent_at, self.read_count));
             }
             self.connection.is_suspect.store(true, Ordering::Release);
