@@ -13,7 +13,7 @@ use crate::faults::{self, Fault};
 use crate::network::{self, Connection, Link};
 use crate::plan::Topology;
 use crate::servers;
-use crate::workload::{Call, CallKind};
+use crate::workload::{Call, CallKind, is_token_too_low};
 use crate::world::{World, trace};
 
 /// The time for which a call without a timeout retries.
@@ -143,7 +143,7 @@ pub(crate) fn check_lost_lease(world: &World, call: &Call) {
 /// Checks the error of an acquire. `liveness.rs` checks that a lock was busy until a timeout.
 pub(crate) fn check_failed_acquire(world: &World, call: &Call, error: &Error) {
     let is_loss = matches!(error.kind(), ErrorKind::Lost | ErrorKind::Conflict);
-    let is_fenced = error.kind() == ErrorKind::Conflict && world.safety.borrow().may_tokens_fall();
+    let is_fenced = is_token_too_low(world, error);
     if error.kind() == ErrorKind::Timeout || is_fenced || is_loss && explains_loss(world, call) {
         return;
     }

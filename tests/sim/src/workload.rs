@@ -154,14 +154,24 @@ pub(crate) fn check_error(world: &World, call: &str, error: &Error) {
     trace!(world, "{call} fails: {error}");
     let is_expected = match error.kind() {
         ErrorKind::Timeout => true,
-        ErrorKind::Conflict => {
-            safety::observe_clocks(world);
-            world.safety.borrow().may_tokens_fall() || !world.is_calm.get()
+        _ if is_token_too_low(world, error) => true,
+        ErrorKind::Conflict | ErrorKind::Unavailable | ErrorKind::AuthFailed | ErrorKind::Lost => {
+            !world.is_calm.get()
         }
-        ErrorKind::Unavailable | ErrorKind::AuthFailed | ErrorKind::Lost => !world.is_calm.get(),
         _ => false,
     };
     assert!(is_expected, "liveness: {call} failed without a cause: {error}");
+}
+
+/// Returns true if the fence has rejected a token that lost data and a clock set back can explain.
+pub(crate) fn is_token_too_low(world: &World, error: &Error) -> bool {
+    // The fence takes two leases with equal tokens for one lease.
+    let is_equal = error.to_string().contains("another transaction of this lease");
+    if !is_equal && error.kind() != ErrorKind::Conflict {
+        return false;
+    }
+    safety::observe_clocks(world);
+    world.safety.borrow().may_tokens_fall()
 }
 
 async fn run_thread(world: Rc<World>, client: Client, work: Work) {
