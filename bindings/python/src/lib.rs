@@ -18,12 +18,14 @@ mod fence;
 mod interpreter;
 mod lease;
 mod lock;
+#[cfg(debug_assertions)]
+mod test_hooks;
 mod wakeup;
 
 use std::time::Duration;
 
+use fencelock::Histogram;
 use fencelock::fence::{CONSTRAINT_NAME, Dialect};
-use fencelock::{ErrorKind, Histogram};
 use fencelock_shared::log::Severity;
 use fencelock_shared::{log, panic, runtime};
 use pyo3::prelude::*;
@@ -56,6 +58,8 @@ mod _native {
         log::install(log_to_python);
         panic::log_panics();
         runtime::reopen();
+        #[cfg(debug_assertions)]
+        test_hooks::add_to(module)?;
         let bounds: Vec<_> = Histogram::bounds().map(|bound| bound.as_secs_f64()).collect();
         module.add("BUCKETS", bounds)?;
         module.add("FENCE_CONSTRAINT", CONSTRAINT_NAME)?;
@@ -71,12 +75,6 @@ mod _native {
         });
     }
 
-    /// Returns the codes of all error kinds, so that a test can compare them with the classes.
-    #[pyfunction]
-    fn error_codes() -> Vec<&'static str> {
-        ErrorKind::ALL.iter().map(|kind| kind.code()).collect()
-    }
-
     /// Returns the statement that creates the table of the fences.
     #[pyfunction]
     fn fence_table(database: &str) -> Result<&'static str, CallError> {
@@ -87,12 +85,6 @@ mod _native {
     #[pyfunction]
     fn fence_sql(database: &str) -> Result<Option<&'static str>, CallError> {
         Ok(database.parse::<Dialect>()?.fence_sql())
-    }
-
-    /// Panics in a call, so that a test can check the resulting error.
-    #[pyfunction]
-    fn panic_for_test() -> Call {
-        Call::new::<()>(async { panic!("asked for by a test") })
     }
 }
 

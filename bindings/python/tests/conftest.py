@@ -7,11 +7,18 @@ import uuid
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, NoReturn
 
 import pytest
 
-import fencelock
+try:
+    import pytest_timeout  # noqa: F401
+    import sqlalchemy  # noqa: F401
+
+    import fencelock
+except ModuleNotFoundError as error:
+    cure = f"pip install '{Path(__file__).parents[1]}[test]'"
+    raise pytest.UsageError(f"the tests need {error.name}: run `{cure}`") from None
 
 pytest.register_assert_rewrite("support")
 
@@ -24,53 +31,43 @@ if TYPE_CHECKING:
 # Ctrl-C would never reach them. A signal with a handler has its default action in these programs.
 signal.signal(signal.SIGINT, signal.default_int_handler)
 
-SLOW_FILES = [
-    *(
-        "busy",
-        "cancel",
-        "django",
-        "django_databases",
-        "eventlet",
-        "exit",
-        "fork",
-        "gevent",
-        "memory",
-        "migration_docs",
-    ),
-    *("redis_interop", "app_servers", "shutdown", "signals", "zookeeper_interop"),
-]
-SLOW_PARAMETERS = ["file", "mongodb", "zookeeper", "mariadb", "mysql", "pgbouncer"]
-
-collect_ignore = [f"test_{name}.py" for name in SLOW_FILES if QUICK]
+SERVERS = ["redis", "mongodb", "zookeeper"]
+SLOW_ON_SERVERS = ["memory", "file", *(pytest.param(s, marks=pytest.mark.slow) for s in SERVERS)]
+"""The backends of a test that needs prompt replies."""
+SLOW_STORES = ["file", "mongodb", "zookeeper", "mariadb", "mysql", "pgbouncer"]
+"""The backends and databases that the quick tier lacks."""
 
 
-def is_slow(test: pytest.Function) -> bool:
-    """Returns whether a marker, a backend, a database or a separate server makes a test slow."""
-    parameters = test.callspec.params.values() if hasattr(test, "callspec") else ()
-    return bool(
-        test.get_closest_marker("slow")
-        or (test.get_closest_marker("slow_on_redis") and "redis" in parameters)
-        or any(slow in parameters for slow in SLOW_PARAMETERS)
-        or "own_redis" in test.fixturenames
-    )
+def pytest_configure(config: pytest.Config) -> None:
+    if QUICK and not config.option.markexpr:
+        config.option.markexpr = "not slow"
 
 
-def pytest_collection_modifyitems(items: list[pytest.Function]) -> None:
-    if QUICK:
-        items[:] = [test for test in items if not is_slow(test)]
+def pytest_itemcollected(item: pytest.Function) -> None:
+    parameters = item.callspec.params.values() if hasattr(item, "callspec") else ()
+    if any(store in parameters for store in SLOW_STORES):
+        item.add_marker(pytest.mark.slow)
 
 
-def server_url(backend: str) -> str:
-    """Returns the URL of a backend's shared server."""
-    variable = f"FENCELOCK_TEST_{backend.upper()}_URL"
-    url = os.environ.get(variable)
-    if url is None:
-        if os.environ.get("FENCELOCK_TEST_WITHOUT_SERVERS") == "1":
-            pytest.skip("FENCELOCK_TEST_WITHOUT_SERVERS=1")
-        # The test fails instead of being skipped, because a run without servers must not look
-        # successful.
-        pytest.fail(f"{variable} is not set: run the tests with `testkit run`")
-    return url
+def skip_or_fail(reason: str) -> NoReturn:
+    """Skips the test, or fails it under make, which must run the whole tier."""
+    end = pytest.fail if "FENCELOCK_TEST_TIER" in os.environ else pytest.skip
+    end(f"{reason}: run `make test-python`")
+
+
+def required(variable: str) -> str:
+    """Returns a variable that the test kit sets."""
+    return os.environ.get(variable) or skip_or_fail(f"{variable} is not set")
+
+
+def server_url(service: str) -> str:
+    """Returns the URL of a shared server."""
+    return required(f"FENCELOCK_TEST_{service.upper()}_URL")
+
+
+def native_hook(name: str) -> Any:
+    """Returns a function that only unoptimised builds have."""
+    return getattr(fencelock._native, name, None) or skip_or_fail(f"optimised builds lack {name}")
 
 
 def backend_url(backend: str, tmp_path: Path) -> str:
@@ -83,9 +80,6 @@ def backend_url(backend: str, tmp_path: Path) -> str:
         url += "&" if "?" in url else "?"
         url += "fl.connect_timeout_ms=60000&fl.request_timeout_ms=60000"
     return url
-
-
-SERVERS = ["redis", "mongodb", "zookeeper"]
 
 
 @pytest.fixture(params=["memory", "file", *SERVERS])
@@ -115,7 +109,7 @@ def redis_url() -> str:
 @pytest.fixture
 def own_redis() -> Iterator[RedisServer]:
     """A Redis server that the test may stop."""
-    with redis_server() as server:
+    with redis_server(required("FENCELOCK_TEST_KIT")) as server:
         yield server
 
 

@@ -1,6 +1,5 @@
 """Databases for the tests of transactions. Each test has its own."""
 
-import os
 import uuid
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -8,6 +7,8 @@ from pathlib import Path
 
 from sqlalchemy import __version__, create_engine, text
 from sqlalchemy.engine import URL, make_url
+
+from conftest import server_url
 
 PSYCOPG = "psycopg2" if __version__.startswith("1.") else "psycopg"
 DRIVERS = {
@@ -24,7 +25,7 @@ def database(kind: str, folder: Path) -> Iterator[URL]:
     if kind == "sqlite":
         yield URL.create("sqlite", database=str(folder / f"{uuid.uuid4()}.db"))
         return
-    server = make_url(os.environ[f"FENCELOCK_TEST_{kind.upper()}_URL"])
+    server = make_url(server_url(kind))
     server = server.set(drivername=DRIVERS[kind])
     name = f"t_{uuid.uuid4().hex}"
     admin = create_engine(server, isolation_level="AUTOCOMMIT")

@@ -1,6 +1,5 @@
 """The parts that the targets of ``test_scenarios.py`` share: a shop and its database."""
 
-import os
 import uuid
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
@@ -10,6 +9,7 @@ from typing import Any, ClassVar
 import pymongo
 from sqlalchemy import URL, create_engine, text
 
+from conftest import server_url
 from databases import database
 from fencelock import _native
 from fencelock.fence.connection import Statement, run_on_cursor
@@ -67,7 +67,7 @@ class MongoStore(Store):
 
 def mongodb_url() -> str:
     """Returns the URL of the replica set without fencelock's own options."""
-    parts = os.environ["FENCELOCK_TEST_MONGODB_URL"].split("&")
+    parts = server_url("mongodb").split("&")
     return "&".join(part for part in parts if not part.startswith("fl."))
 
 

@@ -14,7 +14,7 @@ HANG_TIMEOUT = 60.0
 """Seconds after which an immediate event counts as missing. Machines are busy."""
 MAX_LATENESS = 1.9
 """Seconds by which a busy machine may be late. A request to a silent server takes longer."""
-QUICK = os.environ.get("FENCELOCK_TEST_TIER") == "quick"
+QUICK = os.environ.get("FENCELOCK_TEST_TIER", "quick") == "quick"
 """True if only the quick tier runs. Its tests must pass even if a process stalls for seconds."""
 
 
@@ -136,9 +136,9 @@ class RedisServer:
 
 
 @contextlib.contextmanager
-def redis_server() -> Iterator[RedisServer]:
+def redis_server(kit: str) -> Iterator[RedisServer]:
     """Starts a Redis server and ends it after the block."""
-    command = [os.environ["FENCELOCK_TEST_KIT"], "serve", "redis"]
+    command = [kit, "serve", "redis"]
     pipe = subprocess.PIPE
     with subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True) as testkit:
         yield RedisServer(testkit)

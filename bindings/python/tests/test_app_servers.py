@@ -17,6 +17,8 @@ import pytest
 import fencelock
 from support import free_port, wait_until
 
+pytestmark = pytest.mark.slow
+
 REQUESTS = 200
 
 SERVICE = """

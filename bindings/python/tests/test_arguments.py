@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 import fencelock
+from conftest import SLOW_ON_SERVERS
 from fencelock import Client, InvalidArgument
 from support import wait_until
 
@@ -55,7 +56,7 @@ def test_g10_a_timeout_is_0_to_10_years(client: Client, name: str, value: float)
 
 
 @pytest.mark.parametrize("value", [0, 0.0, -0.0, 1e-9, 0.0004, 5, 315_360_000, None])
-@pytest.mark.slow_on_redis
+@pytest.mark.parametrize("url", SLOW_ON_SERVERS, indirect=True)
 def test_g10_good_timeouts(client: Client, name: str, value: float | None) -> None:
     # Such a short wait may end before the server replies, but it is still a wait.
     for lock in (client.lock(name, timeout=value), client.lock(name)):

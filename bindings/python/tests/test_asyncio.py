@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 import fencelock
+from conftest import SLOW_ON_SERVERS, native_hook
 from fencelock import Client, Lease, Lock
 from fencelock._python310 import cancelling, timeout
 from support import HANG_TIMEOUT, RedisServer, wait_until
@@ -38,7 +39,7 @@ async def lose(client: Client, lease: Lease) -> None:
         await lease.renew_async()
 
 
-@pytest.mark.slow_on_redis
+@pytest.mark.parametrize("url", SLOW_ON_SERVERS, indirect=True)
 def test_all_operations(url: str, name: str) -> None:
     async def main() -> None:
         async with await fencelock.connect_async(url) as client:
@@ -325,6 +326,7 @@ def test_g7_a_lease_that_arrives_with_the_cancellation_is_released_at_once(
     wait_until(lambda: other.inspect(name).state == "free")
 
 
+@pytest.mark.slow
 def test_g7_a_cancelled_release_continues(own_redis: RedisServer, name: str) -> None:
     async def main() -> None:
         async with await fencelock.connect_async(own_redis.url) as client:
@@ -522,7 +524,7 @@ def test_errors_arrive_in_the_awaiting_task(client: Client) -> None:
         with pytest.raises(fencelock.InvalidArgument):
             await client.inspect_async("")
         with pytest.raises(fencelock.Internal, match="asked for by a test"):
-            await fencelock._aio.run(fencelock._native.panic_for_test())
+            await fencelock._aio.run(native_hook("panic_for_test")())
         # The thread that panicked still works.
         assert (await client.inspect_async("a")).name == "a"
 

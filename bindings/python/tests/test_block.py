@@ -7,6 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import fencelock
+from conftest import SLOW_ON_SERVERS
 from fencelock import Client, Lease
 from support import HANG_TIMEOUT, RedisServer, wait_until
 
@@ -23,7 +24,7 @@ def lose(client: Client, lease: Lease) -> None:
     assert not lease.held
 
 
-@pytest.mark.slow_on_redis
+@pytest.mark.parametrize("url", SLOW_ON_SERVERS, indirect=True)
 def test_the_body_does_not_run_without_the_lock(client: Client, name: str) -> None:
     impatient = client.lock(name, timeout=0.05)
     with client.lock(name), pytest.raises(fencelock.LockTimeout), impatient:
@@ -32,13 +33,13 @@ def test_the_body_does_not_run_without_the_lock(client: Client, name: str) -> No
     wait_until(lambda: not impatient.locked())
 
 
-@pytest.mark.slow_on_redis
+@pytest.mark.parametrize("url", SLOW_ON_SERVERS, indirect=True)
 def test_leaving_raises_if_the_lease_was_lost(client: Client, name: str) -> None:
     with pytest.raises(fencelock.LockLost), client.lock(name) as lease:
         lose(client, lease)
 
 
-@pytest.mark.slow_on_redis
+@pytest.mark.parametrize("url", SLOW_ON_SERVERS, indirect=True)
 def test_leaving_never_masks_the_error_of_the_body(client: Client, name: str) -> None:
     with pytest.raises(BodyError) as raised, client.lock(name) as lease:
         lose(client, lease)
@@ -47,7 +48,7 @@ def test_leaving_never_masks_the_error_of_the_body(client: Client, name: str) ->
     assert any("LockLost" in note for note in raised.value.__notes__)
 
 
-@pytest.mark.slow_on_redis
+@pytest.mark.parametrize("url", SLOW_ON_SERVERS, indirect=True)
 def test_a_loss_is_attached_behind_an_earlier_context(client: Client, name: str) -> None:
     with pytest.raises(BodyError) as raised, client.lock(name) as lease:
         lose(client, lease)
@@ -59,7 +60,7 @@ def test_a_loss_is_attached_behind_an_earlier_context(client: Client, name: str)
     assert isinstance(raised.value.__context__.__context__, fencelock.LockLost)
 
 
-@pytest.mark.slow_on_redis
+@pytest.mark.parametrize("url", SLOW_ON_SERVERS, indirect=True)
 def test_the_body_itself_finds_the_loss(client: Client, name: str) -> None:
     with pytest.raises(fencelock.LockLost) as raised, client.lock(name) as lease:
         lose(client, lease)
@@ -140,6 +141,7 @@ def test_a_block_may_be_left_in_another_thread(client: Client, name: str) -> Non
         lock.__exit__(None, None, None)
 
 
+@pytest.mark.slow
 def test_leaving_does_not_raise_unavailable(
     own_redis: RedisServer, name: str, caplog: pytest.LogCaptureFixture
 ) -> None:

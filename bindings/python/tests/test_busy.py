@@ -14,6 +14,8 @@ from conftest import SERVERS, backend_url
 from fencelock import Client, Lease
 from support import HANG_TIMEOUT, MAX_LATENESS, Program, RedisServer, freeze, wait_until
 
+pytestmark = pytest.mark.slow
+
 TTL = 3.0
 BUSY = 1.25 * TTL
 

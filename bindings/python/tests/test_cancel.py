@@ -6,10 +6,13 @@ import random
 import threading
 import time
 
+import pytest
 import redis
 
 import fencelock
 from support import RedisServer, wait_until
+
+pytestmark = pytest.mark.slow
 
 
 def leftovers(server: "redis.Redis") -> list[str]:

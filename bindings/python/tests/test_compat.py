@@ -45,6 +45,7 @@ def server(redis_url: str, name: str) -> Iterator[redis.Redis]:
         server.delete(name)
 
 
+@pytest.mark.slow
 def test_redis_pys_own_tests_pass(own_redis: RedisServer, tmp_path: Path) -> None:
     version = importlib.metadata.version("redis")
     download = [sys.executable, "-m", "pip", "download", "--quiet", "--no-deps"]
@@ -102,6 +103,7 @@ assert lock.acquire(token="job-1")
     assert not lock.locked()
 
 
+@pytest.mark.slow
 def test_waiters_get_the_lock_in_order_and_with_their_own_timeout(
     own_redis: RedisServer,
 ) -> None:
@@ -125,6 +127,7 @@ def test_waiters_get_the_lock_in_order_and_with_their_own_timeout(
     assert order == [0, 1]
 
 
+@pytest.mark.slow
 def test_a_release_hands_the_lock_to_a_waiter_that_cannot_poll(own_redis: RedisServer) -> None:
     server = redis.Redis.from_url(own_redis.url)
     code = f"import fencelock; fencelock.connect({own_redis.url!r}, prefix='').lock('a').acquire()"
@@ -205,6 +208,7 @@ with RedisLock(redis.Redis.from_url(sys.argv[1]), sys.argv[2], timeout=600):
     assert (run.stdout, run.stderr) == ("True\n", "")
 
 
+@pytest.mark.slow
 def test_a_client_that_has_left_the_database_of_its_pool_gets_an_error(
     own_redis: RedisServer,
 ) -> None:
@@ -298,6 +302,7 @@ def test_tls_without_a_check_of_the_certificate_is_rejected() -> None:
         RedisLock(redis.Redis(ssl=True, ssl_cert_reqs="none"), "a")
 
 
+@pytest.mark.slow
 def test_it_connects_with_the_settings_of_the_redis_client(
     own_redis: RedisServer, name: str
 ) -> None:

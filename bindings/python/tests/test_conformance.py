@@ -63,7 +63,8 @@ SPACES: dict[str, Callable[[Path], Space]] = {
 
 
 def parameters() -> Iterator[Any]:
-    printed = subprocess.run([CASES, "python"], check=True, stdout=subprocess.PIPE).stdout
+    environment = {"FENCELOCK_TEST_TIER": "quick", **os.environ}
+    printed = subprocess.check_output([CASES, "python"], env=environment)
     for case in json.loads(printed):
         marks = [pytest.mark.skip(reason=case["skip"])] if case["skip"] else []
         yield pytest.param(case, id=case["name"], marks=marks)

@@ -110,6 +110,7 @@ def test_a_lock_carries_its_trace_and_the_waiters_span_links_to_the_holders() ->
         assert link.context.trace_id == spans[0].get_span_context().trace_id
 
 
+@pytest.mark.slow
 def test_a_server_that_evicts_keys_causes_a_warning(
     own_redis: RedisServer, caplog: pytest.LogCaptureFixture
 ) -> None:

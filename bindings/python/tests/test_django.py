@@ -25,6 +25,8 @@ from fencelock import Client, InvalidArgument, Lock, LockLost, LockTimeout, Unfe
 from fencelock.django import atomic
 from support import wait_until
 
+pytestmark = pytest.mark.slow
+
 
 def assert_fenced(lock: Lock, locks: Client) -> None:
     """Ends the lock, and checks that the database makes the next buyer wait."""

@@ -2,7 +2,6 @@
 
 import io
 import json
-import os
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -14,6 +13,7 @@ from django.db import DatabaseError, IntegrityError, connections
 from django.test import override_settings
 from sqlalchemy import URL, make_url
 
+from conftest import server_url
 from databases import database
 from django_fixtures import *  # noqa: F403 - pytest finds fixtures by their names
 from django_fixtures import only_on
@@ -30,6 +30,8 @@ from django_shop import (
 from fencelock import Client, Lock, LockTimeout, Unfenced, Unsupported
 from fencelock.django import atomic
 from support import Program, wait_until
+
+pytestmark = pytest.mark.slow
 
 
 def sell_voucher_alone(lock: Lock) -> None:
@@ -81,7 +83,7 @@ def test_g11_a_replica_is_refused(lock: Lock, urls: list[URL]) -> None:
             return Product.objects.using("replica").exists()
         return False
 
-    replica = make_url(os.environ["FENCELOCK_TEST_POSTGRESQL_REPLICA_URL"])
+    replica = make_url(server_url("postgresql_replica"))
     add_alias("replica", settings_of(replica.set(database=urls[0].database)))
     wait_until(has_arrived)
     with pytest.raises(Unfenced, match="replica"), atomic(lock, using="replica"):

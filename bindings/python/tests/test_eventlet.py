@@ -4,6 +4,8 @@ import pytest
 
 from support import Program
 
+pytestmark = pytest.mark.slow
+
 PRELUDE = """
 import warnings
 warnings.simplefilter("ignore")  # eventlet announces its retirement

@@ -10,6 +10,8 @@ import pytest
 import fencelock
 from support import HANG_TIMEOUT, Program, wait_until
 
+pytestmark = pytest.mark.slow
+
 PRELUDE = """
 import asyncio, atexit, sys, threading, time
 import fencelock

@@ -5,6 +5,8 @@ import pytest
 from conftest import server_url
 from support import Program
 
+pytestmark = pytest.mark.slow
+
 PRELUDE = """
 import asyncio, multiprocessing, os, sys, threading, time, warnings
 warnings.simplefilter("ignore", DeprecationWarning)  # fork with threads; that is what we test

@@ -4,6 +4,8 @@ import pytest
 
 from support import Program
 
+pytestmark = pytest.mark.slow
+
 PRELUDE = """
 from gevent import monkey
 monkey.patch_all()
@@ -102,7 +104,6 @@ with RedisLock(server, name, timeout=3):
 """
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("thread", [False, True])
 def test_waits_and_renewals_work_with_any_threads(redis_url: str, name: str, thread: bool) -> None:
     prelude = PRELUDE.replace("patch_all()", f"patch_all(thread={thread})")

@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import fencelock
+from conftest import SLOW_ON_SERVERS
 from fencelock import Client
 from support import HANG_TIMEOUT, wait_until
 
@@ -34,7 +35,7 @@ def test_g1_at_most_one_lease_is_held(client: Client, other: Client, name: str) 
     assert counter == 200
 
 
-@pytest.mark.slow_on_redis
+@pytest.mark.parametrize("url", SLOW_ON_SERVERS, indirect=True)
 def test_g1_threads_that_share_one_lock_object_exclude_each_other(
     client: Client, name: str
 ) -> None:
@@ -189,7 +190,7 @@ def test_g7_a_timeout_leaves_nothing(client: Client, name: str) -> None:
     assert client.inspect(name).state == "free"
 
 
-@pytest.mark.slow_on_redis
+@pytest.mark.parametrize("url", SLOW_ON_SERVERS, indirect=True)
 def test_g7_a_second_acquire_does_not_disturb_the_first(client: Client, name: str) -> None:
     lock = client.lock(name)
     lease = lock.acquire()
@@ -229,7 +230,7 @@ def test_a_lease_may_be_released_by_another_thread(client: Client, name: str) ->
     assert not client.lock(name).locked()
 
 
-@pytest.mark.slow_on_redis
+@pytest.mark.parametrize("url", SLOW_ON_SERVERS, indirect=True)
 def test_closing_a_client_releases_and_ends_waits(url: str, other: Client, name: str) -> None:
     client = fencelock.connect(url)
     lease = client.lock(name).acquire()

@@ -7,11 +7,12 @@ import pytest
 import redis
 
 import fencelock
+from conftest import SLOW_ON_SERVERS, native_hook
 from fencelock import Client
 from support import HANG_TIMEOUT, RedisServer, wait_until
 
 
-@pytest.mark.slow_on_redis
+@pytest.mark.parametrize("url", SLOW_ON_SERVERS, indirect=True)
 def test_a_lost_lease_is_a_warning(
     client: Client, name: str, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -57,10 +58,11 @@ def test_a_handler_may_block_and_use_locks(client: Client, name: str) -> None:
 def test_a_panic_in_native_code_is_an_internal_error(caplog: pytest.LogCaptureFixture) -> None:
     with caplog.at_level(logging.ERROR, "fencelock"):
         with pytest.raises(fencelock.Internal, match="asked for by a test"):
-            fencelock._native.panic_for_test().wait()
+            native_hook("panic_for_test")().wait()
         wait_until(lambda: any("asked for by a test" in r.getMessage() for r in caplog.records))
 
 
+@pytest.mark.slow
 def test_a_rejected_subscription_is_one_warning(
     own_redis: RedisServer, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -8,8 +8,12 @@ import resource
 import time
 from pathlib import Path
 
+import pytest
+
 import fencelock
 from fencelock import Client
+
+pytestmark = pytest.mark.slow
 
 
 def resident() -> int:

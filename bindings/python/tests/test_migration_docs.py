@@ -20,6 +20,8 @@ import fencelock
 from conftest import server_url
 from support import Program
 
+pytestmark = pytest.mark.slow
+
 PAGE = Path(__file__).resolve().parents[3] / "core" / "docs" / "migrate" / "README.md"
 ROUNDS = 12
 

@@ -10,7 +10,8 @@ from pathlib import Path
 import pytest
 
 import fencelock
-from fencelock import FencelockError, LockInfo, WaiterInfo, _errors, _native
+from conftest import native_hook
+from fencelock import FencelockError, LockInfo, WaiterInfo, _errors
 
 
 def classes() -> list[type[FencelockError]]:
@@ -23,7 +24,7 @@ def classes() -> list[type[FencelockError]]:
 
 
 def test_every_kind_of_error_has_its_class() -> None:
-    codes = _native.error_codes()
+    codes = native_hook("error_codes_for_test")()
     assert len(codes) == len(set(codes)) >= 11
     assert set(codes) == set(_errors.BY_CODE)
     for code in codes:

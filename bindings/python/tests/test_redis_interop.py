@@ -8,6 +8,8 @@ import redis
 import fencelock
 from support import HANG_TIMEOUT, Program, wait_until
 
+pytestmark = pytest.mark.slow
+
 INCREMENT = """
 import pathlib, sys, time
 url, name, rounds, file = sys.argv[1], sys.argv[2], int(sys.argv[3]), pathlib.Path(sys.argv[4])

@@ -10,6 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import fencelock
+from conftest import SLOW_ON_SERVERS
 from fencelock import Client, InvalidArgument, LockLost, NotOwner
 from support import HANG_TIMEOUT
 
@@ -87,7 +88,7 @@ def test_each_hold_is_released_once(client: Client, name: str) -> None:
     assert not lock.locked()
 
 
-@pytest.mark.slow_on_redis
+@pytest.mark.parametrize("url", SLOW_ON_SERVERS, indirect=True)
 def test_re_entry_finds_a_loss(client: Client, name: str) -> None:
     lock = client.rlock(name)
     with pytest.raises(LockLost), lock as lease:

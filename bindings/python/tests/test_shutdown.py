@@ -4,6 +4,8 @@ import pytest
 
 from support import Program
 
+pytestmark = pytest.mark.slow
+
 # `stall` returns while the interpreter clears its modules. Python ends other threads at that point.
 PRELUDE = """
 import builtins, logging, os, sys, threading, time

@@ -14,6 +14,8 @@ import fencelock
 from fencelock import Lock, RLock
 from support import wait_until
 
+pytestmark = pytest.mark.slow
+
 PACKAGE = str(Path(fencelock.__file__).parent)
 
 

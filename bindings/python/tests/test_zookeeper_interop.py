@@ -19,6 +19,8 @@ import fencelock
 from conftest import server_url
 from support import HANG_TIMEOUT, Program, wait_until
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).resolve().parents[3]
 INTEROP = ROOT / "tests" / "e2e" / "interop"
 JAVA = ROOT / "target" / "interop"

@@ -30,7 +30,13 @@ def fence() -> None:
         connection.execute(table)
 
 
-@pytest.mark.parametrize(("page", "language"), ours())
+@pytest.mark.parametrize(
+    ("page", "language"),
+    [
+        pytest.param(page, language, marks=[] if page == "README.md" else pytest.mark.slow)
+        for page, language in ours()
+    ],
+)
 def test_runs(page: str, language: str, tmp_path: Path) -> None:
     code = "\n".join(block.code for block in ours()[page, language])
     programs.run_page(language, code, tmp_path)

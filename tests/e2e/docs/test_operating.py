@@ -12,6 +12,8 @@ import pages
 import programs
 import pytest
 
+pytestmark = pytest.mark.slow
+
 PAGE = "core/docs/operate.md"
 WARNING = re.compile(r'tracing::(?:warn|error)!\((?:.*?)"([^"]+)"\s*\)', re.DOTALL)
 

@@ -12,6 +12,8 @@ import pytest
 from fencelock import _native
 from sqlalchemy import Engine, create_engine, make_url, text
 
+pytestmark = pytest.mark.slow
+
 PAGE = "core/docs/databases.md"
 HEADINGS = {"postgresql": "Pruning in PostgreSQL", "mysql": "Pruning in MySQL and MariaDB"}
 DRIVERS = {"postgresql": "postgresql+psycopg", "mysql": "mysql+pymysql"}

@@ -6,6 +6,9 @@ from pathlib import Path
 
 import pages
 import programs
+import pytest
+
+pytestmark = pytest.mark.slow
 
 JOBS = "core/docs/jobs.md"
 FRAMEWORKS = "core/docs/frameworks.md"

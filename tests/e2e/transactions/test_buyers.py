@@ -21,7 +21,7 @@ from steps import LIMIT, Buyer
 NO_RENEWAL = 3600.0
 
 
-@pytest.fixture(params=["postgresql", "mariadb"])
+@pytest.fixture(params=["postgresql", pytest.param("mariadb", marks=pytest.mark.slow)])
 def shop(request: pytest.FixtureRequest) -> Iterator[Engine]:
     with new_shop(request.param) as engine:
         yield engine
@@ -88,26 +88,31 @@ def test_a_fenced_sale_survives_a_lost_lock(shop: Engine, language: str) -> None
     assert sold_after_force_release(shop, language, "transaction") == (1, 0)
 
 
+@pytest.mark.slow
 @LANGUAGES
 def test_a_buyer_that_is_overtaken_before_its_first_statement(shop: Engine, language: str) -> None:
     assert sold(shop, language, "transaction", "locked") == 1
 
 
+@pytest.mark.slow
 @LANGUAGES
 def test_a_buyer_whose_lock_ends_in_its_transaction(shop: Engine, language: str) -> None:
     assert sold(shop, language, "transaction", "read", is_alone=False) == 1
 
 
+@pytest.mark.slow
 @LANGUAGES
 def test_a_buyer_that_is_overtaken_between_two_transactions(shop: Engine, language: str) -> None:
     assert sold(shop, language, "two transactions", "read", "locked") == 1
 
 
+@pytest.mark.slow
 @LANGUAGES
 def test_the_database_rejects_a_lease_that_seems_valid(shop: Engine, language: str) -> None:
     assert sold_after_force_release(shop, language, "two transactions") == (1, 0)
 
 
+@pytest.mark.slow
 def test_redisson_competes_with_its_watchdog_on() -> None:
     product = f"java/{uuid.uuid4()}"
     server = redis.Redis.from_url(os.environ["FENCELOCK_TEST_REDIS_URL"])
@@ -124,6 +129,7 @@ def test_redisson_competes_with_its_watchdog_on() -> None:
 # These tests leave out a part of the protocol, so the unit is sold twice.
 
 
+@pytest.mark.slow
 @LANGUAGES
 def test_without_its_constraint_the_fence_lets_everybody_in(shop: Engine, language: str) -> None:
     drop = "ALTER TABLE fencelock_fence DROP CONSTRAINT fencelock_lock_lost"
@@ -136,5 +142,6 @@ def test_a_plain_lock_that_is_lost_oversells(shop: Engine) -> None:
     assert sold_after_force_release(shop, "python", "plain lock") == (2, 0)
 
 
+@pytest.mark.slow
 def test_a_fence_that_was_committed_before_keeps_nobody_out(shop: Engine) -> None:
     assert sold(shop, "python", "fence apart", "read") == 2

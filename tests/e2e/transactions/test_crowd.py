@@ -8,6 +8,8 @@ from crowd import ATTEMPTS, UNITS, Crowd, Round
 from shop import LANGUAGES, new_shop
 from sqlalchemy import text
 
+pytestmark = pytest.mark.slow
+
 
 def sale(language: str, damage: str = "SELECT 1", way: str = "transaction") -> Round:
     locks = os.environ["FENCELOCK_TEST_REDIS_URL"]

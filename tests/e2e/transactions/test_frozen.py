@@ -16,6 +16,8 @@ from shop import new_shop, offer, orders_and_stock, server_url
 from sqlalchemy import URL, Engine, text
 from steps import LIMIT, Buyer
 
+pytestmark = pytest.mark.slow
+
 TTL = 1.0
 # A holder waits this long at the fence before it evicts.
 GRACE = 1.0

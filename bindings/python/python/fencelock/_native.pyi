@@ -12,10 +12,8 @@ __all__ = [
     "Lock",
     "__version__",
     "close_all",
-    "error_codes",
     "fence_sql",
     "fence_table",
-    "panic_for_test",
 ]
 
 BUCKETS: list[float]
@@ -110,5 +108,3 @@ class Fence:
 def close_all() -> None: ...
 def fence_table(database: str) -> str: ...
 def fence_sql(database: str) -> Any: ...
-def error_codes() -> list[str]: ...
-def panic_for_test() -> Call: ...

@@ -1,6 +1,5 @@
 """Tests of blocks that use several connections or databases."""
 
-import os
 from typing import Any
 
 import flask
@@ -9,6 +8,7 @@ from flask_sqlalchemy import SQLAlchemy
 from sqlalchemy import Engine, NullPool, Select, create_engine, make_url
 from sqlalchemy.orm import Session, sessionmaker
 
+from conftest import server_url
 from fencelock import Client, InvalidArgument, Lock, LockLost, LockTimeout, Unfenced
 from support import wait_until
 
@@ -90,7 +90,7 @@ def test_g11_flask_sqlalchemy_fences_the_database_of_a_bind_key(
 def test_g11_a_replica_is_rejected_unless_it_is_listed(
     client: Client, lock: Lock, db: Database, engine: Engine
 ) -> None:
-    port = make_url(os.environ["FENCELOCK_TEST_POSTGRESQL_REPLICA_URL"]).port
+    port = make_url(server_url("postgresql_replica")).port
     replica = create_engine(db.url.set(port=port), poolclass=NullPool)
 
     def has_caught_up() -> bool:
