@@ -29,5 +29,5 @@ mod pointer;
 mod text;
 pub mod version;
 
-#[cfg(feature = "test-hooks")]
+#[cfg(debug_assertions)]
 pub mod test_hooks;

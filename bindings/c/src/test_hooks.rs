@@ -1,4 +1,4 @@
-//! Functions for the tests of this binding. No header declares them.
+//! Functions for the tests of this binding. Optimised builds lack them, and so does the header.
 
 use fencelock::{Error, ErrorKind};
 use fencelock_shared::handles;
@@ -9,7 +9,7 @@ use crate::pointer::OutPtr;
 
 /// Fails with the error kind of this number, from 0. Returns -1 if there is no such kind.
 #[unsafe(no_mangle)]
-pub unsafe extern "C" fn fencelock_test_kind(
+pub unsafe extern "C" fn fencelock_kind_for_test(
     number: usize,
     err: *mut *mut fencelock_error,
 ) -> fencelock_code {
@@ -23,7 +23,9 @@ pub unsafe extern "C" fn fencelock_test_kind(
 
 /// Panics inside a call.
 #[unsafe(no_mangle)]
-pub unsafe extern "C" fn fencelock_test_panic(err: *mut *mut fencelock_error) -> fencelock_code {
+pub unsafe extern "C" fn fencelock_panic_for_test(
+    err: *mut *mut fencelock_error,
+) -> fencelock_code {
     // SAFETY: the tests follow the rules in the header's preamble.
     let err = unsafe { OutPtr::new(err) };
     call(err, || panic!("asked for by a test"))
@@ -31,6 +33,6 @@ pub unsafe extern "C" fn fencelock_test_panic(err: *mut *mut fencelock_error) ->
 
 /// Returns the number of open objects.
 #[unsafe(no_mangle)]
-pub extern "C" fn fencelock_test_open_count() -> usize {
+pub extern "C" fn fencelock_open_count_for_test() -> usize {
     handles::open_count()
 }

@@ -13,9 +13,9 @@
 /* The name of the test to run, or NULL to list all names. */
 static const char *selected;
 
-void define_test(const char *name, test_function run, const void *argument) {
+void define_test(enum tier tier, const char *name, test_function run, const void *argument) {
     if (selected == NULL) {
-        puts(name);
+        printf("%s %s\n", tier == SLOW ? "slow" : "quick", name);
     } else if (strcmp(name, selected) == 0) {
         run(argument);
         check_nothing_is_open();

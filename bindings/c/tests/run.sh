@@ -1,38 +1,31 @@
 #!/usr/bin/env bash
-# Builds the C tests against a library with test hooks, and runs them with CTest.
+# Builds the C tests against an unoptimised library, and runs them with CTest.
 #
 # usage: bindings/c/tests/run.sh BUILT PREFIX plain|asan|valgrind [OPTION OF ctest]...
 #
-# BUILT has libfencelock_c.so, built with the feature test-hooks. `make c` installs into PREFIX. The
-# package tests use those files, as a user's program does.
-#
-# FENCELOCK_TEST_TIER=quick leaves out the slow tests, and needs nothing in PREFIX.
+# `make dev-c` installs the library into PREFIX. For asan, BUILT has a sanitized libfencelock_c.so.
+# FENCELOCK_TEST_TIER=quick leaves out the tests with the label `slow`.
 set -euo pipefail
 
 here=$(cd "$(dirname "$0")" && pwd)
 built=$(cd "$1" && pwd)
 mode=$3
-export PREFIX=$2
+PREFIX=$(cd "$2" && pwd)
+export PREFIX
+library=$PREFIX/lib/libfencelock.so
 shift 3
+[[ ${FENCELOCK_TEST_TIER-} != quick ]] || set -- --label-exclude slow "$@"
 
-# Patterns of the tests to leave out.
+# Patterns of the tests that a checker leaves out.
 excluded='^$'
-slow_backends='\[(file|mongodb|zookeeper)\]'
-if [[ ${FENCELOCK_TEST_TIER-} == quick ]]; then
-    # All other tests must pass even if a process stalls for seconds.
-    excluded+="|$slow_backends|^package|^processes|robustness.signals_|memory_is_flat|20_threads"
-    excluded+='|async.(g7_300_cancels|a_busy_callback)'
-    excluded+='|leases.(g2_the_lost_fd|waiting_for_the_loss|objects_may_be_freed)'
-else
-    PREFIX=$(cd "$PREFIX" && pwd)
-fi
 # The C interface is the same on all backends, and the memory of both checkers grows.
-[[ $mode == plain ]] || excluded+="|$slow_backends|^package|memory_is_flat"
+[[ $mode == plain ]] || excluded+='|\[(file|mongodb|zookeeper)\]|^package|memory_is_flat'
 
 flags=(-std=c11 -D_GNU_SOURCE -g -O1 -Wall -Wextra -Wpedantic -Werror)
 launcher=
 case $mode in
 asan)
+    library=$built/libfencelock_c.so
     flags+=(-fsanitize=address)
     # GCC 12's AddressSanitizer keeps allocator locks that other threads held at a fork, so a child
     # may hang in malloc.
@@ -51,16 +44,16 @@ rm -rf "$built/c-tests-$mode"
 mkdir "$built/c-tests-$mode"
 cd "$built/c-tests-$mode"
 # The loader finds the library by its SONAME.
-soname=$(readelf -d "$built/libfencelock_c.so" | sed -n 's/.*SONAME.*\[\(.*\)\]/\1/p')
-cp "$built/libfencelock_c.so" "$soname"
+soname=$(readelf -d "$library" | sed -n 's/.*SONAME.*\[\(.*\)\]/\1/p')
+cp "$library" "$soname"
 read -ra jansson <<<"$(pkg-config --cflags --libs jansson) -Wl,-rpath,$(pkg-config --variable=libdir jansson)"
 cc "${flags[@]}" -I"$here/../../../include" "-DFENCELOCK_TESTS=\"$here\"" \
     "$here"/{main,support}.c "$here"/{test,conformance}_*.c \
     "$soname" "-Wl,-rpath,$PWD" "${jansson[@]}" -pthread -ldl -o tests
 
 # The library must never print, so any output fails a test. Only a hang reaches the timeout.
-./tests | while read -r name; do
+./tests | while read -r tier name; do
     echo "add_test(\"$name\" $launcher ./tests \"$name\")"
-    echo "set_tests_properties(\"$name\" PROPERTIES FAIL_REGULAR_EXPRESSION . SKIP_RETURN_CODE 77 TIMEOUT 240)"
+    echo "set_tests_properties(\"$name\" PROPERTIES LABELS $tier FAIL_REGULAR_EXPRESSION . SKIP_RETURN_CODE 77 TIMEOUT 240)"
 done >CTestTestfile.cmake
 exec ctest --output-on-failure --no-tests=error --exclude-regex "$excluded" "$@"

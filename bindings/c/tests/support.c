@@ -115,11 +115,15 @@ void redis_command(const struct fixture *fixture, const char *command, const cha
     fclose(server);
 }
 
-void define_backend_tests(const char *name, test_function run) {
+enum tier tier_of_backend(const char *backend) {
+    return strcmp(backend, "memory") == 0 || strcmp(backend, "redis") == 0 ? QUICK : SLOW;
+}
+
+void define_backend_tests(enum tier tier, const char *name, test_function run) {
     for (const char *const *backend = BACKENDS; *backend != NULL; backend++) {
         char full[160];
         snprintf(full, sizeof full, "%s[%s]", name, *backend);
-        define_test(full, run, *backend);
+        define_test(tier == SLOW ? SLOW : tier_of_backend(*backend), full, run, *backend);
     }
 }
 
@@ -196,15 +200,15 @@ void wait_for_free(fencelock_client *client, const char *name) {
 
 void wait_for_open_count(size_t number) {
     double end = now_s() + 30;
-    while (fencelock_test_open_count() != number) {
+    while (fencelock_open_count_for_test() != number) {
         if (now_s() > end)
-            FAIL("%zu objects are open, not %zu", fencelock_test_open_count(), number);
+            FAIL("%zu objects are open, not %zu", fencelock_open_count_for_test(), number);
         sleep_ms(1);
     }
 }
 
 void check_nothing_is_open(void) {
-    size_t open = fencelock_test_open_count();
+    size_t open = fencelock_open_count_for_test();
     if (open != 0)
         FAIL("the test has left %zu objects open", open);
 }

@@ -9,10 +9,10 @@
 
 #include "check.h"
 
-/* Functions of the library with test hooks. No header declares them. */
-fencelock_code fencelock_test_kind(size_t number, fencelock_error **err);
-fencelock_code fencelock_test_panic(fencelock_error **err);
-size_t fencelock_test_open_count(void);
+/* Only unoptimised builds of the library have these functions. */
+fencelock_code fencelock_kind_for_test(size_t number, fencelock_error **err);
+fencelock_code fencelock_panic_for_test(fencelock_error **err);
+size_t fencelock_open_count_for_test(void);
 
 /* The names of the backends, such as "memory" and "file", ending with NULL. */
 extern const char *const BACKENDS[];
@@ -35,13 +35,18 @@ void redis_command(const struct fixture *fixture, const char *command, const cha
 
 typedef void (*test_function)(const void *argument);
 
-/* Prints the name of a test, or runs the test and exits if it is the selected one. */
-void define_test(const char *name, test_function run, const void *argument);
-/* Defines `name[backend]` for each backend. The test gets the backend's name as its argument. */
-void define_backend_tests(const char *name, test_function run);
+/* A quick test must pass even if a process stalls for seconds. */
+enum tier { QUICK, SLOW };
 
-#define TEST(group, function) define_test(#group "." #function, function, NULL)
-#define TEST_EACH_BACKEND(group, function) define_backend_tests(#group "." #function, function)
+/* Prints the tier and name of a test, or runs the test and exits if it is the selected one. */
+void define_test(enum tier tier, const char *name, test_function run, const void *argument);
+/* Defines `name[backend]` for each backend. The test gets the backend's name as its argument. */
+void define_backend_tests(enum tier tier, const char *name, test_function run);
+/* Returns SLOW for a backend that the quick tier lacks. */
+enum tier tier_of_backend(const char *backend);
+
+#define TEST(tier, group, function) define_test(tier, #group "." #function, function, NULL)
+#define TEST_EACH_BACKEND(tier, group, function) define_backend_tests(tier, #group "." #function, function)
 
 /* Returns the seconds of a monotonic clock. */
 double now_s(void);

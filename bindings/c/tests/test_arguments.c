@@ -25,7 +25,7 @@ static void every_kind_has_a_code(const void *unused) {
     size_t number = sizeof KINDS / sizeof *KINDS;
     for (size_t i = 0; i < number; i++) {
         fencelock_error *err;
-        CHECK_EQ(fencelock_test_kind(i, &err), KINDS[i].code);
+        CHECK_EQ(fencelock_kind_for_test(i, &err), KINDS[i].code);
         CHECK_EQ(KINDS[i].code, i + 1);
         CHECK_EQ(fencelock_error_code(err), KINDS[i].code);
         CHECK_STR_EQ(fencelock_code_name(KINDS[i].code), KINDS[i].name);
@@ -33,7 +33,7 @@ static void every_kind_has_a_code(const void *unused) {
         CHECK(fencelock_error_cause(err) == NULL);
         fencelock_error_free(err);
     }
-    CHECK_EQ(fencelock_test_kind(number, NULL), -1);
+    CHECK_EQ(fencelock_kind_for_test(number, NULL), -1);
     CHECK_STR_EQ(fencelock_code_name(FENCELOCK_OK), "OK");
     CHECK_STR_EQ(fencelock_code_name(13), "UNKNOWN");
     CHECK_STR_EQ(fencelock_code_name(-1), "UNKNOWN");
@@ -104,7 +104,7 @@ static void null_is_an_error(const void *unused) {
     /* The caller may pass NULL for the error. */
     CHECK_EQ(fencelock_lock_new(client, "", NULL, &created, NULL), invalid);
     CHECK_EQ(fencelock_release(NULL, NULL), invalid);
-    CHECK_EQ(fencelock_test_open_count(), 2);
+    CHECK_EQ(fencelock_open_count_for_test(), 2);
     fencelock_lock_free(lock);
     fencelock_client_free(client);
 }
@@ -354,15 +354,15 @@ static void every_field_of_the_model_has_a_getter(const void *unused) {
 }
 
 void define_argument_tests(void) {
-    TEST(arguments, every_field_of_the_model_has_a_getter);
-    TEST(arguments, every_kind_has_a_code);
-    TEST(arguments, null_is_an_error);
-    TEST(arguments, freed_objects_are_errors);
-    TEST(arguments, objects_of_another_type_are_errors);
-    TEST(arguments, g10_texts_are_utf_8);
-    TEST(arguments, g10_the_first_invalid_option_is_reported);
-    TEST(arguments, options_are_reusable);
-    TEST(arguments, the_default_metadata_names_c);
-    TEST(arguments, timeout_errors_stats_and_guarantees_have_details);
-    TEST(arguments, the_url_may_come_from_the_environment);
+    TEST(QUICK, arguments, every_field_of_the_model_has_a_getter);
+    TEST(QUICK, arguments, every_kind_has_a_code);
+    TEST(QUICK, arguments, null_is_an_error);
+    TEST(QUICK, arguments, freed_objects_are_errors);
+    TEST(QUICK, arguments, objects_of_another_type_are_errors);
+    TEST(QUICK, arguments, g10_texts_are_utf_8);
+    TEST(QUICK, arguments, g10_the_first_invalid_option_is_reported);
+    TEST(QUICK, arguments, options_are_reusable);
+    TEST(QUICK, arguments, the_default_metadata_names_c);
+    TEST(QUICK, arguments, timeout_errors_stats_and_guarantees_have_details);
+    TEST(QUICK, arguments, the_url_may_come_from_the_environment);
 }

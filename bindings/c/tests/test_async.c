@@ -238,10 +238,10 @@ static void a_busy_callback_stops_no_renewal(const void *backend) {
 }
 
 void define_async_tests(void) {
-    TEST_EACH_BACKEND(async, a_callback_is_called_once_with_the_outcome);
-    TEST_EACH_BACKEND(async, g7_a_cancelled_wait_leaves_nothing);
-    TEST_EACH_BACKEND(async, g7_300_cancels_at_random_moments_leave_nothing);
-    TEST_EACH_BACKEND(async, g7_closing_ends_waits_through_their_callbacks);
-    TEST_EACH_BACKEND(async, a_callback_may_call_the_library);
-    TEST_EACH_BACKEND(async, a_busy_callback_stops_no_renewal);
+    TEST_EACH_BACKEND(QUICK, async, a_callback_is_called_once_with_the_outcome);
+    TEST_EACH_BACKEND(QUICK, async, g7_a_cancelled_wait_leaves_nothing);
+    TEST_EACH_BACKEND(SLOW, async, g7_300_cancels_at_random_moments_leave_nothing);
+    TEST_EACH_BACKEND(QUICK, async, g7_closing_ends_waits_through_their_callbacks);
+    TEST_EACH_BACKEND(QUICK, async, a_callback_may_call_the_library);
+    TEST_EACH_BACKEND(SLOW, async, a_busy_callback_stops_no_renewal);
 }

@@ -26,7 +26,7 @@ static void run_case(const void *file) {
 /* Listing writes each case to a file with the test's name, so that a test only parses its own. */
 void define_conformance_tests(const char *selected) {
     if (selected != NULL) {
-        define_test(selected, run_case, selected);
+        define_test(QUICK, selected, run_case, selected);
         return;
     }
     FILE *script = popen("'" FENCELOCK_TESTS "/../../../tests/conformance/cases.py' c", "r");
@@ -37,7 +37,8 @@ void define_conformance_tests(const char *selected) {
         char name[320];
         snprintf(name, sizeof name, "conformance.%s", json_string_value(json_object_get(test, "name")));
         CHECK_EQ(json_dump_file(test, name, 0), 0);
-        define_test(name, run_case, name);
+        const char *backend = json_string_value(json_object_get(test, "backend"));
+        define_test(tier_of_backend(backend), name, run_case, name);
     }
     json_decref(cases);
 }

@@ -221,12 +221,12 @@ static void g12_a_detached_lease_outlives_its_object(const void *unused) {
 }
 
 void define_lease_tests(void) {
-    TEST_EACH_BACKEND(leases, g1_g3_threads_exclude_each_other);
-    TEST_EACH_BACKEND(leases, g2_the_lost_fd_is_readable_from_the_deadline_on);
-    TEST_EACH_BACKEND(leases, the_lost_fd_is_not_readable_after_a_release);
-    TEST(leases, waiting_for_the_loss_keeps_no_lease);
-    TEST_EACH_BACKEND(leases, g7_freeing_a_lease_releases_it);
-    TEST_EACH_BACKEND(leases, objects_may_be_freed_in_any_order);
-    TEST_EACH_BACKEND(leases, g5_try_acquire_is_a_failure_on_a_held_lock);
-    TEST(leases, g12_a_detached_lease_outlives_its_object);
+    TEST_EACH_BACKEND(QUICK, leases, g1_g3_threads_exclude_each_other);
+    TEST_EACH_BACKEND(SLOW, leases, g2_the_lost_fd_is_readable_from_the_deadline_on);
+    TEST_EACH_BACKEND(QUICK, leases, the_lost_fd_is_not_readable_after_a_release);
+    TEST(SLOW, leases, waiting_for_the_loss_keeps_no_lease);
+    TEST_EACH_BACKEND(QUICK, leases, g7_freeing_a_lease_releases_it);
+    TEST_EACH_BACKEND(SLOW, leases, objects_may_be_freed_in_any_order);
+    TEST_EACH_BACKEND(QUICK, leases, g5_try_acquire_is_a_failure_on_a_held_lock);
+    TEST(QUICK, leases, g12_a_detached_lease_outlives_its_object);
 }

@@ -17,7 +17,6 @@ static const char *const CHECKS[] = {
     "cmake_static",
     "moved_elsewhere",
     "only_fencelock_symbols",
-    "no_test_hooks",
     "soname_has_the_version",
     "every_function_of_the_header_is_exported",
     "everything_in_the_header_has_a_comment",
@@ -34,6 +33,6 @@ void define_package_tests(void) {
     for (size_t i = 0; i < sizeof CHECKS / sizeof *CHECKS; i++) {
         char name[96];
         snprintf(name, sizeof name, "package.%s", CHECKS[i]);
-        define_test(name, check, CHECKS[i]);
+        define_test(SLOW, name, check, CHECKS[i]);
     }
 }

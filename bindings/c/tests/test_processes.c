@@ -335,10 +335,10 @@ static void g7_exit_is_quick_and_quiet_and_releases(const void *backend) {
 }
 
 void define_process_tests(void) {
-    TEST_EACH_BACKEND(processes, g4_a_killed_holder_blocks_for_its_ttl_at_most);
-    TEST_EACH_BACKEND(processes, g9_a_child_touches_nothing_of_its_parent);
-    TEST_EACH_BACKEND(processes, g9_a_new_client_in_a_child_works);
-    TEST(processes, g9_a_child_forked_during_calls_does_not_hang);
-    TEST(processes, g7_no_callback_starts_after_the_exit_handler);
-    TEST_EACH_BACKEND(processes, g7_exit_is_quick_and_quiet_and_releases);
+    TEST_EACH_BACKEND(SLOW, processes, g4_a_killed_holder_blocks_for_its_ttl_at_most);
+    TEST_EACH_BACKEND(SLOW, processes, g9_a_child_touches_nothing_of_its_parent);
+    TEST_EACH_BACKEND(SLOW, processes, g9_a_new_client_in_a_child_works);
+    TEST(SLOW, processes, g9_a_child_forked_during_calls_does_not_hang);
+    TEST(SLOW, processes, g7_no_callback_starts_after_the_exit_handler);
+    TEST_EACH_BACKEND(SLOW, processes, g7_exit_is_quick_and_quiet_and_releases);
 }

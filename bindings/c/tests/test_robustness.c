@@ -173,12 +173,12 @@ static void signals_of_the_process_are_left_to_the_host(const void *backend) {
 static void a_panic_becomes_an_error(const void *unused) {
     (void)unused;
     fencelock_error *err;
-    CHECK_EQ(fencelock_test_panic(&err), FENCELOCK_INTERNAL);
+    CHECK_EQ(fencelock_panic_for_test(&err), FENCELOCK_INTERNAL);
     CHECK(strstr(fencelock_error_message(err), "asked for by a test") != NULL);
     fencelock_error_free(err);
-    CHECK_EQ(fencelock_test_panic(NULL), FENCELOCK_INTERNAL);
+    CHECK_EQ(fencelock_panic_for_test(NULL), FENCELOCK_INTERNAL);
     fencelock_client *client = must_connect("memory:");
-    CHECK_EQ(fencelock_test_panic(NULL), FENCELOCK_INTERNAL);
+    CHECK_EQ(fencelock_panic_for_test(NULL), FENCELOCK_INTERNAL);
     fencelock_client_free(client);
 }
 
@@ -274,12 +274,12 @@ static void memory_is_flat(const void *unused) {
 }
 
 void define_robustness_tests(void) {
-    TEST_EACH_BACKEND(robustness, a_client_is_closed_during_calls_of_20_threads);
-    TEST_EACH_BACKEND(robustness, objects_are_freed_during_calls_of_20_threads);
-    TEST_EACH_BACKEND(robustness, g7_closing_ends_waits);
-    TEST_EACH_BACKEND(robustness, signals_do_not_end_a_wait);
-    TEST_EACH_BACKEND(robustness, signals_of_the_process_are_left_to_the_host);
-    TEST(robustness, a_panic_becomes_an_error);
-    TEST_EACH_BACKEND(robustness, warnings_reach_the_log);
-    TEST(robustness, memory_is_flat);
+    TEST_EACH_BACKEND(SLOW, robustness, a_client_is_closed_during_calls_of_20_threads);
+    TEST_EACH_BACKEND(SLOW, robustness, objects_are_freed_during_calls_of_20_threads);
+    TEST_EACH_BACKEND(QUICK, robustness, g7_closing_ends_waits);
+    TEST_EACH_BACKEND(SLOW, robustness, signals_do_not_end_a_wait);
+    TEST_EACH_BACKEND(SLOW, robustness, signals_of_the_process_are_left_to_the_host);
+    TEST(QUICK, robustness, a_panic_becomes_an_error);
+    TEST_EACH_BACKEND(QUICK, robustness, warnings_reach_the_log);
+    TEST(SLOW, robustness, memory_is_flat);
 }
