@@ -1,4 +1,5 @@
 # Builds for each platform, packs all builds at once, and tries the packages on each platform.
+# If a build fails, the run is red, but the other platforms still get their packages.
 name: packages
 
 on:
@@ -39,6 +40,11 @@ jobs:
       TARGET: ${{ matrix.target }}
     steps:
       - uses: actions/checkout@v5
+      - uses: ./.github/actions/rust
+        with:
+          key: ${{ matrix.target }}-${{ inputs.profile }}
+      # The cache only keeps a target's folder with this file. Cargo doesn't add it to a folder of build.sh.
+      - run: mkdir -p "target/$TARGET" && touch "target/$TARGET/CACHEDIR.TAG"
       - uses: actions/setup-python@v6
         with:
           python-version: |
@@ -56,25 +62,31 @@ jobs:
 
   pack:
     needs: build
+    if: ${{ !cancelled() }}
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v5
+      - uses: ./.github/actions/rust
+      - uses: actions/setup-java@v5
+        with: { distribution: temurin, java-version: 17, cache: maven }
       - uses: actions/download-artifact@v5
         with: { pattern: build-*, path: target/builds, merge-multiple: true }
       - run: |
-          targets=x86_64-unknown-linux-gnu
+          targets=
           for build in target/builds/*.tar; do
             tar -xf "$build"
-            target=$(basename "$build" .tar)
-            [[ $targets == "$target"* ]] || targets+=" $target"
+            targets+=" $(basename "$build" .tar)"
           done
-          make dist BUILT=yes PROFILE="$PROFILE" TARGETS="$targets"
+          # The build for this machine may be the one that failed.
+          cargo build --locked -p fencelock-cli
+          HOST_COMMAND=target/debug/fencelock make dist BUILT=yes PROFILE="$PROFILE" TARGETS="$targets"
       - uses: actions/upload-artifact@v4
         with: { name: packages, path: target/packages }
 
   try:
     needs: pack
+    if: ${{ !cancelled() && needs.pack.result == 'success' }}
     strategy:
       fail-fast: false
       matrix:

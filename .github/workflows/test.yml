@@ -15,8 +15,14 @@ jobs:
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v5
+      - uses: ./.github/actions/rust
+      - uses: actions/setup-java@v5
+        with: { distribution: temurin, java-version: 17, cache: maven }
       - run: sudo apt-get update && sudo apt-get install -y libjansson-dev
       - run: .ci/run
+      - uses: actions/upload-artifact@v4
+        if: failure()
+        with: { name: test-logs, path: target/test-logs }
 
   # The test kit needs Linux. So macOS and Windows run the demo here, and try their packages below.
   demo:
@@ -28,6 +34,7 @@ jobs:
     timeout-minutes: 30
     steps:
       - uses: actions/checkout@v5
+      - uses: ./.github/actions/rust
       - run: cargo run --locked -p fencelock-examples --bin flash_sale
 
   packages:
