@@ -130,7 +130,7 @@ done
 if command -v cargo-cyclonedx >/dev/null; then
     echo "== bills of materials"
     # It writes one beside the manifest of each member.
-    cargo cyclonedx --quiet --format json --spec-version 1.5 --no-build-deps --override-filename sbom --target all
+    cargo cyclonedx --quiet --format json --spec-version 1.5 --no-build-deps --all-features --override-filename sbom --target all
     for member in core bindings/{node,java/native,c,cli,uniffi,wasm}; do
         name=fencelock-$(basename "${member%/native}")
         sed "s|$PWD/||g" "$member/sbom.json" >"$out/${name/-core/}-$version.cdx.json"
