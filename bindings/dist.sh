@@ -29,7 +29,7 @@ trap 'rm -rf "$scratch"' EXIT
 # it comes from a tool that takes two minutes to build, and is not needed to test.
 notices=$scratch/THIRD-PARTY.toml
 if command -v cargo-bundle-licenses >/dev/null; then
-    cargo bundle-licenses --format toml --prefer MIT --output "$notices"
+    cargo bundle-licenses --features fencelock/mongodb-aws --format toml --prefer MIT --output "$notices"
 fi
 
 add_notices() { # FOLDER

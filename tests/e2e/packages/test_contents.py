@@ -96,6 +96,7 @@ def test_licences_of_what_is_linked_in_come_along(dist: Path) -> None:
         contents = files(one(dist, pattern))
         (notices,) = [text for name, text in contents.items() if name.endswith("THIRD-PARTY.toml")]
         assert b'package_name = "tokio"' in notices
+        assert b'package_name = "aws-config"' in notices
 
 
 @pytest.mark.parametrize("crate", ["fencelock", "fencelock-shared", "fencelock-cli"])
