@@ -99,7 +99,7 @@ echo "== all platforms"
 # For platforms without a wheel: pip builds it there, with Rust.
 "$python/maturin" sdist --manifest-path bindings/python/Cargo.toml --out "$out"
 
-cp -R LICENSE bindings/node/{README.md,package.json,index.*,lib} "$scratch/node/"
+cp -R bindings/node/{LICENSE,README.md,package.json,index.*,lib} "$scratch/node/"
 (cd "$scratch/node" && npm pkg delete scripts napi devDependencies)
 npm pack --silent --pack-destination "$out" "$scratch/node"
 

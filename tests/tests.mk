@@ -138,6 +138,9 @@ test-core: $(call needs,rust-tests) ## the Rust tests and doc tests
 test-deployments: $(call needs,rust-tests) ## core's tests of failovers and clusters, which start their own servers
 	$(CORE_SERVERS) cargo test $(CRATES) --test deployments --no-fail-fast -- $(K)
 
+test-mongodb-aws: tools-rust tools-mongodb ## the logins with the feature of `make dist`, which compiles the drivers again
+	cargo test $(LOCKED) -p fencelock --features mongodb-aws --test deployments -- mongodb::permissions
+
 test-python: $(call needs,dev-python $(call tier,,interop .venv/.mysqlclient)) ## the Python tests
 	cd bindings/python && $(WITH_SERVERS) $(PYTEST) --numprocesses=3 --dist=worksteal
 

@@ -24,6 +24,7 @@ jobs:
           export HOME=/root
           git config --global --add safe.directory "$PWD"
           make test-all
+          make test-mongodb-aws node
       - uses: actions/upload-artifact@v4
         if: failure()
         with: { name: test-logs, path: target/test-logs }

@@ -24,7 +24,7 @@ table() {
     need rust "cargo rustc rustdoc cargo-fmt rustfmt cargo-clippy clippy-driver" \
         "rustc-web cargo-web" rust=1.96 at_least "$rust" cargo --version
     need lint "cargo-fmt cargo-clippy" "rustfmt-web rust-web-clippy" ""
-    need "node platforms" "node npm" "" nodejs=20 eval 'at_least 20.9 node --version && on_path npm'
+    need "node platforms" "node npm" "" nodejs=20 eval 'at_least 20.17 node --version && on_path npm'
     need "java zookeeper" "java javac javadoc jar" default-jdk-headless openjdk=17 at_least 17 javac --version
     need "java zookeeper" mvn maven "maven=3.9 openjdk=17"
     need c pkg-config "pkg-config libjansson-dev" "pkg-config jansson" pkg-config --exists jansson
