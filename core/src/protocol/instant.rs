@@ -41,3 +41,14 @@ pub(crate) fn stall_grace(timeout: Duration, due: Instant, now: Instant) -> Opti
     let late = due.until(now);
     (late >= STALL_THRESHOLD).then(|| late.min(timeout).max(STALL_THRESHOLD))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_instant_counts_nanoseconds_and_saturates() {
+        assert_eq!(Instant::from_nanos(7).plus(Duration::from_micros(1)).as_nanos(), 1_007);
+        assert_eq!(Instant::from_nanos(7).plus(Duration::MAX), Instant::NEVER);
+    }
+}

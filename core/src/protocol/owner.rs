@@ -141,4 +141,36 @@ mod tests {
             assert_eq!(bad.parse::<OwnerId>(), Err(()), "{bad}");
         }
     }
+
+    #[test]
+    fn the_low_bits_of_an_owner_id_give_its_fraction() {
+        assert_eq!(OwnerId::from_bits(0x3333_3333).fraction(), 0.2);
+    }
+
+    #[test]
+    fn a_log_shows_an_owner_id_as_the_backend_stores_it() {
+        let id = OwnerId::from_bits(0xab);
+        assert_eq!(format!("{id:?}"), id.to_string());
+    }
+
+    #[test]
+    fn client_ids_round_trip_through_16_hex_digits() {
+        let id = ClientId::from_bits(0xab);
+        assert_eq!(id.to_string().parse(), Ok(id));
+        for bad in ["ab", "+000000000000001"] {
+            assert_eq!(bad.parse::<ClientId>(), Err(()), "{bad}");
+        }
+    }
+
+    #[test]
+    fn the_stored_form_of_metadata_is_stable() {
+        let task = TaskId { process: ClientId::from_bits(0xab), number: 31 };
+        for (task_id, trace, stored) in [
+            (None, None, "job"),
+            (Some(task), None, "job\n00000000000000ab-1f"),
+            (None, Some("trace".into()), "job\n- trace"),
+        ] {
+            assert_eq!(OwnerMetadata { task_id, trace, .."job".into() }.to_string(), stored);
+        }
+    }
 }

@@ -74,6 +74,7 @@ fn g2_a_cohort_ends_after_100_ms_or_a_tenth_of_its_grant() {
 #[test]
 fn g4_an_offer_ends_with_its_cohort() {
     let mut queue = offered_with(&[Some(key())]);
+    assert!(queue.has_offer());
     assert_eq!([queue.take_alarm(), queue.take_alarm()], [Some(at(100)), None]);
     assert_eq!(queue.claim(1, at(100)), None);
     queue.advance(at(100));
@@ -121,4 +122,14 @@ fn g3_a_fair_waiter_goes_to_the_backend_and_its_grant_ends_the_cohort() {
     assert_eq!(queue.advance(at(0)), [(2, Turn::Send)]);
     queue.leave(2, Ending::Granted, at(0));
     assert!(!queue.pass_on(1, at(0)));
+}
+
+#[test]
+fn an_unfair_waiter_queues_behind_a_fair_one_and_behind_one_that_leaves() {
+    for (ahead, stage) in [(None, Stage::Queued), (Some(key()), Stage::Leaving)] {
+        let mut queue = held_with(&[ahead, Some(key())]);
+        queue.advance(at(100));
+        queue.update(1, stage, at(2_000));
+        assert_eq!(queue.advance(at(100)), [(2, Turn::Send)]);
+    }
 }

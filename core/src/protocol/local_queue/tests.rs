@@ -271,3 +271,46 @@ fn a_local_call_only_counts_the_lock_as_busy_if_others_may_fill_it() {
         assert!(crowd.queue.contact_of(99).is_busy);
     }
 }
+
+#[test]
+fn a_queue_counts_its_calls() {
+    let mut crowd = Crowd::with_full_window();
+    assert!(!crowd.queue.is_empty());
+    crowd.wait(5, 1);
+    assert_eq!((crowd.queue.waiters().len(), crowd.queue.waiters_before(5)), (5, 3));
+}
+
+#[test]
+fn g5_a_waiter_keeps_its_place_with_two_average_stays_left() {
+    // The last stay counts a quarter, so the average becomes 125 ms.
+    for (left, next) in [(250, 2), (249, 3)] {
+        let mut crowd = Crowd::with_full_window();
+        crowd.queue.stay = Duration::from_millis(50);
+        crowd.join(1, 1, false, at(350 + left));
+        crowd.wait(1, 1);
+        crowd.now = 350;
+        assert_eq!(crowd.end(0, Ending::Granted), sent([next]));
+    }
+}
+
+#[test]
+fn the_withdrawal_of_a_reader_keeps_its_room_in_the_burst() {
+    let mut crowd = Crowd::new();
+    crowd.wait(100, NO_LIMIT);
+    assert_eq!(crowd.reach(0, Stage::Leaving), []);
+    assert_eq!(crowd.end(0, Ending::GaveUp), sent([64]));
+}
+
+#[test]
+fn g4_a_waiter_is_silent_once_its_heartbeat_is_a_second_late() {
+    for (now, next) in [(3_999, 2), (4_000, 3)] {
+        let mut crowd = Crowd::with_full_window();
+        crowd.wait(2, 1);
+        for number in 0..2 {
+            crowd.queue.update(number, Stage::Queued, Instant::NEVER);
+        }
+        crowd.heartbeat(3, now);
+        crowd.now += 1_000;
+        assert_eq!(crowd.end(0, Ending::Granted), sent([next]));
+    }
+}

@@ -4,7 +4,11 @@ use super::*;
 use crate::error::ErrorKind;
 use crate::protocol::timing::Validity;
 
+mod edge_cases;
+
 const TTL: Duration = ms(30_000);
+/// A wait that never ends fails its test after this many events.
+const MAX_STEPS: usize = 10_000;
 
 const fn ms(n: u64) -> Duration {
     Duration::from_millis(n)
@@ -245,7 +249,8 @@ fn g7_an_unanswered_request_needs_a_tombstone() {
 #[track_caller]
 fn time_of_unavailable(wait: &mut WaitMachine, mut action: Action) -> Instant {
     let mut now = at(0);
-    while let Action::Wait(_, until) = action {
+    for _ in 0..MAX_STEPS {
+        let Action::Wait(_, until) = action else { break };
         now = until;
         action = wait.handle(Event::Timer, now);
     }
@@ -295,14 +300,8 @@ fn a_waiter_tolerates_an_outage_of_30_seconds_after_its_first_reply() {
     let mut wait = waiting();
     wait.handle(queued(), at(0));
     wait.handle(Event::Timer, at(2_000));
-    wait.handle(transient_error(), at(2_000));
-    let mut now = 2_000;
-    while now < 32_000 {
-        let Action::Wait(_, until) = wait.handle(Event::Timer, at(now)) else { panic!("at {now}") };
-        now = at(0).until(until).as_millis() as u64;
-    }
-    assert_fails(wait.handle(Event::Timer, at(now)), ErrorKind::Unavailable);
-    assert_eq!(now, 32_000);
+    let action = wait.handle(transient_error(), at(2_000));
+    assert_eq!(time_of_unavailable(&mut wait, action), at(32_000));
 }
 
 #[test]
@@ -382,12 +381,13 @@ fn contact_after(events: impl IntoIterator<Item = Event>) -> Contact {
 fn local_failure(timeout: Option<Duration>, first: &Contact, later: &Contact) -> (ErrorKind, u64) {
     let mut wait = WaitMachine::new(config(timeout), AcquireMode::Enqueue, at(10));
     let (mut now, mut contact) = (at(10), first);
-    loop {
+    for _ in 0..MAX_STEPS {
         match wait.check_local_wait(contact, now.plus(ms(3_000)), now) {
             Ok(next) => (now, contact) = (next, later),
             Err(error) => return (error.kind(), at(10).until(now).as_millis() as u64),
         }
     }
+    panic!("the wait never ends");
 }
 
 #[test]
