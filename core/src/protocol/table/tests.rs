@@ -223,3 +223,44 @@ fn g4_a_handover_skips_a_waiter_whose_entry_has_expired() {
     record.release(holder.id, None, ms(0), env);
     assert!(record.is_empty());
 }
+
+#[test]
+fn g4_a_new_waiter_finds_out_if_it_is_the_first() {
+    let (record, env) = &mut requested_by(&[&owner(1)]);
+    for is_first in [true, false] {
+        let reply = expect_queued(record.acquire(owner(1), AcquireMode::Enqueue, env));
+        assert_eq!(reply.first, is_first);
+    }
+}
+
+#[test]
+fn g4_a_claim_extends_only_the_reservations_of_its_client() {
+    let [writer, reader, other] = [1, NO_LIMIT, NO_LIMIT].map(owner);
+    let (record, env) = &mut requested_by(&[&writer, &reader, &other]);
+    record.release(writer.id, None, ms(0), env);
+    env.now = at(90);
+    expect_granted(record.acquire(reader, AcquireMode::Poll, env));
+    env.now = at(100);
+    assert_eq!(record.acquire(other, AcquireMode::Poll, env), AcquireReply::Gone);
+}
+
+#[test]
+fn g4_a_client_that_misses_a_claim_finds_out_that_its_entries_are_gone() {
+    let [holder, first] = [1; 2].map(|limit| Owner { ttl: ms(30_000), ..owner(limit) });
+    let second = Owner { id: OwnerId::random(), ..first.clone() };
+    let (record, env) = &mut requested_by(&[&holder, &first, &second]);
+    record.release(holder.id, None, ms(0), env);
+    env.now = at(1_000);
+    expect_granted(record.acquire(owner(1), AcquireMode::Try, env));
+    assert_eq!(env.woken, [first.id, second.id]);
+}
+
+#[test]
+fn a_poll_after_the_claim_window_gets_the_holders_expiry_and_wakes_no_waiter() {
+    let [holder, first, second] = [1; 3].map(|limit| Owner { ttl: ms(30_000), ..owner(limit) });
+    let (record, env) = &mut requested_by(&[&holder, &first, &second]);
+    env.now = at(1_000);
+    let reply = expect_queued(record.acquire(second, AcquireMode::Poll, env));
+    assert_eq!(reply.remaining, Some(ms(29_000)));
+    assert_eq!(env.woken, []);
+}
