@@ -55,6 +55,12 @@ impl Outage {
         self.end - self.start >= ttl / 2
     }
 
+    /// Returns true if a connection from before a cut may have been silent until now.
+    fn may_delay_replies(&self) -> bool {
+        let recovery = (self.end - self.start).min(network::TCP_TIMEOUT / 2);
+        self.kind == Kind::Cut && now() < self.end + recovery
+    }
+
     /// Returns true if a call has time to give up a request, to pause and to retry before `limit`.
     fn ends_well_before(&self, limit: Time) -> bool {
         let is_silent = matches!(self.kind, Kind::Cut | Kind::Failover);
@@ -145,6 +151,12 @@ pub(crate) fn check_failed_acquire(world: &World, call: &Call, error: &Error) {
     let is_loss = matches!(error.kind(), ErrorKind::Lost | ErrorKind::Conflict);
     let is_fenced = is_token_too_low(world, error);
     if error.kind() == ErrorKind::Timeout || is_fenced || is_loss && explains_loss(world, call) {
+        return;
+    }
+    // A short call spends all its time on its first request, because the server may just be slow.
+    let is_short = call.kind == CallKind::Try || call.timeout.is_some_and(|t| t <= REQUEST_TIMEOUT);
+    let has_waited = now() >= call.began + REQUEST_TIMEOUT.min(call.ttl).mul_f64(0.98);
+    if is_short && has_waited && world.outages.borrow().iter().any(Outage::may_delay_replies) {
         return;
     }
     let limit = |outage: &Outage| match (call.kind, call.timeout) {
