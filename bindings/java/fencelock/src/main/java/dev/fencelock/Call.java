@@ -1,5 +1,6 @@
 package dev.fencelock;
 
+import java.math.BigDecimal;
 import java.lang.invoke.MethodHandle;
 import java.lang.invoke.MethodHandles;
 import java.lang.invoke.MethodType;
@@ -142,9 +143,10 @@ final class Call {
             work -> Daemons.create(work, "fencelock-callback"));
 
     static {
-        // Idle threads of this pool need this class. If its initialization ran out of memory, Java
-        // would never initialize it again.
+        // Idle threads of this pool need the first class, and the details of errors need the second.
+        // If the initialization of a class ran out of memory, Java would never initialize it again.
         ThreadLocalRandom.current();
+        BigDecimal.valueOf(0);
     }
 
     private Call() {}
