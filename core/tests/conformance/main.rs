@@ -48,10 +48,11 @@ fn with_quorum(mut cases: Vec<Case>, arguments: &Arguments) -> (Vec<Case>, Vec<R
     let names: std::collections::HashSet<_> = cases.iter().map(|case| case.name.clone()).collect();
     let has_limit =
         |step: &cases::Object| ["limit", "shared"].iter().any(|k| step.contains_key(*k));
+    let ordered = ["order.served_in_order[", "inspect.holder_and_queue["];
     let is_common = |case: &&Case| {
         let runs_on_zookeeper = names.contains(&name_on(case, "[zookeeper]"));
         case.backend == "redis"
-            && !case.name.starts_with("order.served_in_order[")
+            && !ordered.iter().any(|name| case.name.starts_with(name))
             && runs_on_zookeeper
             && !case.steps.iter().any(has_limit)
     };
