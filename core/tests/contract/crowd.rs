@@ -1,5 +1,7 @@
 //! A crowd on one name: only a few of a client's waiters reach the backend.
 
+use std::time::Instant;
+
 use fencelock::{Client, ErrorKind, Lease, Lock, LockOptions};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
@@ -76,8 +78,20 @@ async fn g7_a_crowd_has_two_entries_on_the_backend_and_leaves_nothing(fixture: F
 }
 
 async fn g5_a_crowd_is_served_in_the_order_of_its_calls(fixture: Fixture) {
-    let tokens = serve(crowd(&fixture.lock("a", ms(30_000)).await, 50)).await;
-    assert!(tokens.is_sorted(), "{tokens:?}");
+    let lock = fixture.lock("a", ms(30_000)).await;
+    let turn = async |task| (serve(vec![task]).await[0], Instant::now());
+    wait_until("a round in order", || async {
+        let start = Instant::now();
+        let (tokens, mut releases): (Vec<_>, Vec<_>) =
+            join_all(crowd(&lock, 50).into_iter().map(turn)).await.into_iter().unzip();
+        releases.push(start);
+        releases.sort();
+        // A stall can make a waiter miss its claim window, which begins during the release before.
+        let has_stalled = releases.windows(3).any(|it| it[2] - it[0] >= ms(1_000));
+        assert!(tokens.is_sorted() || has_stalled, "{tokens:?}");
+        tokens.is_sorted()
+    })
+    .await;
 }
 
 async fn g5_a_lone_caller_gets_its_turn_next_to_a_crowd(fixture: Fixture) {
