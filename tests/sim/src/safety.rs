@@ -70,6 +70,13 @@ impl Safety {
                 && now().saturating_sub(*end) <= call.longest_ttl.mul_f64(1.02)
         })
     }
+
+    /// Returns true if one fault may have taken a grant of `call` before `rival` got the lock, and a
+    /// later one may have brought it back. That grant then returns last, with the earlier token.
+    fn may_have_revived(&self, call: &Call, rival: &Call) -> bool {
+        self.amnesties.iter().any(|(_, end)| (call.began..=rival.returned).contains(end))
+            && self.amnesties.iter().any(|(name, end)| name.is_none() && rival.returned < *end)
+    }
 }
 
 /// Notes if the servers' clocks are too far apart. Call this function before each step of a clock.
@@ -103,8 +110,9 @@ pub(crate) fn on_grant(world: &World, id: usize, lease: &Rc<Lease>) {
                 continue;
             };
             // Leases that share a lock can return in another order than the server granted them.
-            let is_earlier = old.returned < new.began
-                || old.was_binding && new.was_binding && old.limit.min(new.limit) == 1;
+            let is_exclusive = old.was_binding && new.was_binding && old.limit.min(new.limit) == 1;
+            let is_earlier =
+                old.returned < new.began || is_exclusive && !safety.may_have_revived(new, old);
             // Even a slow clock passes each token in the end.
             let margin = now() - new.began + 3 * MAX_CLOCK_SKEW;
             let is_passed =

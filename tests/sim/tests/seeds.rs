@@ -37,6 +37,11 @@ fn a_dead_connection_is_replaced_in_time_if_a_later_request_times_out_first() {
 }
 
 #[test]
+fn a_snapshot_may_bring_back_a_grant_with_an_earlier_token() {
+    run(6_216_600_005_384);
+}
+
+#[test]
 fn a_seed_repeats_its_history_on_any_thread_and_in_any_order() {
     let fingerprint = |seed| run(seed).fingerprint;
     let backwards = thread::spawn(move || Vec::from_iter((1000..1008).rev().map(fingerprint)));
