@@ -77,7 +77,7 @@ def test_g3_file_tokens_rise_although_the_clock_was_set_back(tmp_path: Path) -> 
         "/c",
         "echo %FENCELOCK_TOKEN%",
     ]
-    assert [int(command(*run)) - future for _ in range(2)] == [1, 2]
+    assert [int(command(*run)) - future for _ in range(2)] == [16, 32]
 
 
 def test_g1_a_forged_notification_grants_no_file_lock(tmp_path: Path) -> None:

@@ -38,7 +38,11 @@ fn main() {
         _ => {
             let cases: Vec<Value> = serde_json::from_reader(std::io::stdin().lock()).unwrap();
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-            runtime.unwrap().block_on(stream::iter(cases).for_each_concurrent(4, run));
+            runtime.unwrap().block_on(async {
+                // The first Redis URL fills a table. Under qemu, that would stall other cases for seconds.
+                fencelock::Client::connect("redis://127.0.0.1/no-database").await.unwrap_err();
+                stream::iter(cases).for_each_concurrent(4, run).await;
+            });
         }
     }
 }
