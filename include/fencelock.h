@@ -384,7 +384,7 @@ void fencelock_client_options_set_lazy(fencelock_client_options *options, bool l
 void fencelock_client_options_set_replicas(fencelock_client_options *options, uint32_t replicas);
 
 /**
- * Sets the longest ttl that a lock may have (experimental Redis quorum). A restarted or emptied
+ * Sets the longest ttl that a lock may have (Redis quorum). A restarted or emptied
  * server gives no votes for this time. All clients of the servers need the same value.
  *
  * @param longest_ttl_ms Milliseconds; default 30000, allowed 3000 to 86400000.

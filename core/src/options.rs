@@ -417,7 +417,7 @@ impl ClientOptions {
         self
     }
 
-    /// Sets the longest ttl that a lock may have (experimental Redis quorum). Default 30 s.
+    /// Sets the longest ttl that a lock may have (Redis quorum). Default 30 s.
     ///
     /// After a restart or data loss, a server grants no locks for this long, so that the leases
     /// that it lost expire first. All clients of these servers must use the same value.

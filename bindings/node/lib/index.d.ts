@@ -25,7 +25,7 @@ export interface ClientOptions {
   /** The number of replicas that must confirm a lease before it counts (Redis), default 0. */
   replicas?: number
   /**
-   * The longest ttl of a lock, the same for all clients (experimental Redis quorum): 3 s to 24 h,
+   * The longest ttl of a lock, the same for all clients (Redis quorum): 3 s to 24 h,
    * default 30 000.
    */
   longestTtl?: number
@@ -142,7 +142,7 @@ export type TransactionBody<Tx, T> = (tx: Tx, lease: Lease) => T | PromiseLike<T
  * Connects to a backend: `redis://…`, `redis+unix://…`, `redis-cluster://…`, `redis-sentinel://…`,
  * `redis-quorum://…`, the same with TLS as `rediss…`, `mongodb://…`, `mongodb+srv://…`,
  * `zookeeper://…`, `file:///dir` for the processes of one machine, `memory:` or `memory:NAME` for
- * this process and its workers. The quorum is experimental.
+ * this process and its workers.
  *
  * Without a URL, it reads the environment variable FENCELOCK_URL. It makes one handshake and fails
  * fast. These options override those in the URL (`fl.prefix=…` and so on).

@@ -37,7 +37,7 @@ class ClientOptions(TypedDict, total=False):
     replicas: int | None
     """Redis: the number of replicas that must confirm a lease before it counts. Default 0."""
     longest_ttl: float | timedelta | None
-    """Experimental Redis quorum: the longest ttl of a lock, equal on all clients. Default 30."""
+    """Redis quorum: the longest ttl of a lock, equal on all clients. Default 30."""
     collection: str | None
     """MongoDB: the collection with the locks. Default ``fencelock.locks``."""
     root: str | None
@@ -92,7 +92,7 @@ def connect(url: str | None = None, **options: Unpack[ClientOptions]) -> "Client
     """Connects to a backend: ``redis://…``, ``redis+unix://…``, ``redis-cluster://…``,
     ``redis-sentinel://…``, ``redis-quorum://…``, the same with TLS as ``rediss…``, ``mongodb://…``,
     ``mongodb+srv://…``, ``zookeeper://…``, ``file:///dir`` for the processes of one machine,
-    ``memory:`` or ``memory:NAME`` for this process. The quorum is experimental.
+    ``memory:`` or ``memory:NAME`` for this process.
 
     Without a URL, it reads the environment variable FENCELOCK_URL. It makes one handshake and fails
     fast. ``options``: see ``ClientOptions``.

@@ -127,7 +127,7 @@ async fn the_doctor_and_errors_name_servers_that_give_no_votes() {
     let client = quorum.client().await;
     let outage = || async { client.guarantees().await.unwrap().remove(0) };
     let found = outage().await;
-    assert!(found.safety == Safety::Safe && found.text.contains("experimental"), "{found:?}");
+    assert!(found.safety == Safety::Safe && found.text.contains("Locks need 2 of 3"), "{found:?}");
     quorum.servers[0].query::<()>(&["SAVE"]);
     quorum.servers[..2].iter_mut().for_each(RedisServer::restart);
     let found = outage().await;

@@ -1,4 +1,4 @@
-//! One lock on 3 or 5 independent Redis servers (experimental).
+//! One lock on 3 or 5 independent Redis servers.
 //!
 //! This is Redlock with fencing tokens. Each server gives one *vote*, and the caller with the votes of
 //! a majority holds the lock. After a failed *round*, a waiter gives its votes back, and tries again

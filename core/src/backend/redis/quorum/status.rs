@@ -99,9 +99,7 @@ impl QuorumInner {
             problems => (Safety::Risk, problems),
         };
         let (majority, servers) = (self.majority(), self.nodes.len());
-        let text = format!(
-            "The quorum is experimental. Locks need {majority} of {servers} servers.{state}"
-        );
+        let text = format!("Locks need {majority} of {servers} servers.{state}");
         [Guarantee::new("outage", safety, text)].into_iter().chain(check_clocks(&replies)).collect()
     }
 

@@ -96,7 +96,7 @@ public final class ClientOptions {
     }
 
     /**
-     * Sets the longest ttl that a lock may have (experimental Redis quorum). A restarted or emptied
+     * Sets the longest ttl that a lock may have (Redis quorum). A restarted or emptied
      * server gives no votes for this time. All clients of the servers need the same value.
      *
      * @param longest 3 s to 24 h; 30 s by default

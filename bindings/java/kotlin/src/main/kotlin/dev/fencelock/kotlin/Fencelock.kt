@@ -176,7 +176,7 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
          * @param replicas the number of replicas that must acknowledge a grant before it counts
          *   (Redis); 0 by default
          * @param longestTtl the longest ttl that a lock may have, the same for all clients (a
-         *   quorum of Redis servers, experimental); 3 s to 24 h, 30 s by default
+         *   quorum of Redis servers); 3 s to 24 h, 30 s by default
          * @param collection the collection that keeps the locks, as `database.collection` (MongoDB)
          * @param root the parent node of the locks, an absolute path (ZooKeeper)
          * @param nodeLayout the naming scheme for the nodes of waiters: `curator`, `kazoo`,
