@@ -27,7 +27,8 @@ mod store;
 #[cfg(any(feature = "redis", feature = "mongodb"))]
 mod transfer;
 
-const FIXED_SEEDS: u64 = 8;
+/// The last seed revokes a reservation on MongoDB, and then ends its waiter.
+const FIXED_SEEDS: [u64; 9] = [0, 1, 2, 3, 4, 5, 6, 7, 1_789_050_856];
 const CALLS_PER_SEED: usize = 50;
 const TTL: Duration = ms(30_000);
 /// The table's clock stands still, but real leases expire. So a difference proves nothing once a
@@ -45,7 +46,8 @@ struct Differences {
     /// Requests can be repeated or late, so the server keeps tombstones and remembers releases. It
     /// only remembers the newest loss, so the outcome for an older lease can be unknown.
     expects_late_requests: bool,
-    /// The backend has its own rules for the waiters of a client that has missed a claim.
+    /// The backend has its own rules for the waiters of a client that has missed a claim. It also
+    /// treats a revoked reservation as unclaimed.
     has_own_claim_rules: bool,
     /// A lease has no expiry and no cooldown. The client learns of a change with a delay, and
     /// forgets a lease after its release.
@@ -92,7 +94,7 @@ struct Lock {
     /// The backend's token for each of the table's tokens.
     tokens: BTreeMap<Token, Token>,
     released: BTreeSet<Token>,
-    /// The reservations that have expired. They don't count as lost leases.
+    /// The reservations that have ended without a claim. They don't count as lost leases.
     unclaimed: BTreeSet<Token>,
 }
 
@@ -341,8 +343,11 @@ impl Run<'_> {
     }
 
     async fn force_release(&mut self, lock: usize) -> Outcome {
-        let Lock { name, record, .. } = &mut self.locks[lock];
+        let Lock { name, record, unclaimed, .. } = &mut self.locks[lock];
         self.calls.push(format!("{name}: force_release"));
+        if self.differences.has_own_claim_rules {
+            unclaimed.extend(record.holders.iter().filter(|h| h.is_reserved).map(|h| h.token));
+        }
         let expected = record.force_release(&mut self.context);
         compare(&[expected], self.clients[0].1.force_release(name).await)
     }
@@ -450,13 +455,13 @@ fn compare<T: PartialEq + Debug>(allowed: &[T], reply: crate::Result<T>) -> Outc
     }
 }
 
-fn seeds() -> std::ops::Range<u64> {
+fn seeds() -> Vec<u64> {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect(name));
     let (first, count) = match (number("SEED"), number("SEEDS")) {
-        (None, None) => (0, FIXED_SEEDS),
+        (None, None) => return FIXED_SEEDS.to_vec(),
         (seed, count) => (seed.unwrap_or_else(|| fastrand::u32(..).into()), count.unwrap_or(1)),
     };
-    first..first + count
+    (first..first + count).collect()
 }
 
 async fn compare_with_the_table(store: Store) {
