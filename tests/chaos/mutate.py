@@ -41,7 +41,7 @@ CARGO_TEST = ["cargo", "test", "-p", "fencelock"]
 MIN_TIMEOUT = 120
 BASELINE_TIMEOUT = 1800
 # The selections run in this order until one fails, so the quick tests of the scripts come first.
-REDIS_SELECTIONS = ["--lib redis::", "--test contract redis"]
+REDIS_SELECTIONS = ["--lib redis", "--test contract redis"]
 QUORUM_SELECTIONS = [
     "--lib quorum::",
     "--test deployments quorum::",

@@ -57,6 +57,24 @@ async fn g5_a_missed_claim_spares_the_calling_client_and_waiters_that_missed_one
 
 #[tokio::test]
 #[ignore = "needs a server: make test-core"]
+async fn g5_a_claimed_lease_that_expires_costs_its_client_no_queue_entry() {
+    for limit in [1, NO_LIMIT] {
+        let mut fixture = Fixture::new().await;
+        let other = fixture.client().await;
+        let (holder, token) = fixture.hold(TTL).await;
+        let first = limited("n", TTL, limit);
+        fixture.enqueue(&first).await;
+        let second = queue_new(&fixture.redis, 1).await;
+        fixture.redis.release(&holder, Some(token), false).await.unwrap();
+        expect_granted(fixture.poll(&first).await);
+        fixture.expire_lock();
+        queue_new(&other, 1).await;
+        expect_granted(fixture.poll(&second).await);
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g4_only_a_handover_after_a_quiet_second_wakes_each_client() {
     for is_quiet in [false, true] {
         let mut fixture = Fixture::new().await;
