@@ -47,8 +47,11 @@
  * child. For ZooKeeper, this is impossible if the parent has ever had a ZooKeeper client.
  *
  * Exit. When the process ends normally, exit() releases all leases and ends all waits within 500
- * ms. After that, the library starts no more callbacks, but a slow one may still be running. The
- * library starts its threads with the first client, and is never unloaded.
+ * ms. On Linux, it does so after all exit functions and destructors of C++, which can therefore
+ * still use locks. Elsewhere, those that you registered before the first connect run after the
+ * release. On every system, such a function can rely on the library to start no more callbacks,
+ * although a slow one may still be running. The library starts its threads with the first client,
+ * and is never unloaded.
  */
 
 #ifndef FENCELOCK_H
@@ -583,8 +586,11 @@ fencelock_code fencelock_connect_with(const char *url,
                                       fencelock_error **err);
 
 /**
- * Releases all leases of the client, ends all its waits with FENCELOCK_CLOSED and closes its
- * connections, within 500 ms. You still have to free the client. You may close it twice.
+ * Ends all waits and new requests of the client with FENCELOCK_CLOSED, and closes its connections
+ * once its last lease has ended. You still have to free the client. You may close it twice.
+ *
+ * Held leases work as before, so running work keeps its lock. The call logs one warning that names
+ * such locks, but doesn't wait for them, so it returns within 500 ms.
  *
  * @param client Any client, also while other threads are using it.
  * @param[out] err See fencelock_error.
@@ -593,7 +599,20 @@ fencelock_code fencelock_connect_with(const char *url,
 fencelock_code fencelock_client_close(fencelock_client *client, fencelock_error **err);
 
 /**
- * Returns true after fencelock_client_close().
+ * Closes the client like fencelock_client_close(), and releases all its leases, even if their work
+ * is still running. It also works after fencelock_client_close(), and returns within 500 ms.
+ *
+ * The holders see their leases as lost, but another holder can enter before they stop. So use it
+ * where no work can be left, such as at the end of a test.
+ *
+ * @param client Any client, also while other threads are using it.
+ * @param[out] err See fencelock_error.
+ * @return As fencelock_client_close().
+ */
+fencelock_code fencelock_client_force_close(fencelock_client *client, fencelock_error **err);
+
+/**
+ * Returns true after fencelock_client_close() or fencelock_client_force_close().
  *
  * @return Also true for NULL, for a freed client, and for a client of the parent in a forked
  * child.
@@ -602,7 +621,7 @@ bool fencelock_client_is_closed(const fencelock_client *client);
 
 /**
  * Frees a client. Its locks and leases stay usable, and keep its connections until you free them
- * too. To end all of them, call fencelock_client_close(). NULL and a freed client have no effect.
+ * too. NULL and a freed client have no effect.
  *
  * @param client A client, or NULL. Other threads may still be using it.
  */
@@ -833,9 +852,6 @@ fencelock_code fencelock_lease_wait_lost(const fencelock_lease *lease,
  * epoll and event loops. A release does not make it readable. Each call returns the same
  * descriptor. It is borrowed: do not read, write or close it. It is valid until the lease is
  * freed, even after a loss.
- *
- * If another thread closes the client, the descriptor does not become readable. The lease is then
- * neither held nor lost.
  *
  * @param lease The lease.
  * @return The descriptor; -1 for an invalid lease and in a forked child, when the process is

@@ -118,6 +118,13 @@ impl Client {
             engine.block_on(self.0.close());
         }
     }
+
+    /// As [`crate::Client::force_close`].
+    pub fn force_close(&self) {
+        if let Ok(engine) = self.0.engine() {
+            engine.block_on(self.0.force_close());
+        }
+    }
 }
 
 /// The blocking form of [`crate::Lock`]. It is cheap to clone.

@@ -14,6 +14,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::lease::Lease;
 use crate::leases::acquire::LockSpec;
 use crate::leases::client_handle::ClientHandle;
+use crate::leases::close::CloseMode;
 use crate::leases::retry::Retry;
 use crate::lock::Lock;
 use crate::name::Name;
@@ -30,7 +31,7 @@ use crate::runtime::engine::Engine;
 /// Connections and renewals run on one background thread per process, so they continue even if your
 /// runtime blocks or shuts down.
 ///
-/// A lease keeps its client alive. [`close`](Client::close) releases all leases.
+/// A lease keeps its client alive, and continues after [`close`](Client::close).
 #[derive(Clone)]
 pub struct Client {
     handle: Arc<ClientHandle>,
@@ -240,12 +241,43 @@ impl Client {
         reply.map_err(|e| e.for_lock(&name))
     }
 
-    /// Releases all leases, fails pending acquires with `Closed` and closes the connections. Takes
-    /// at most 500 ms.
+    /// Fails pending acquires and new requests with `Closed`, and closes the connections once the
+    /// last lease has ended.
+    ///
+    /// Work that is running under a lock keeps that lock: its lease is still renewed, and you can
+    /// renew, detach or release it as before. The call logs one warning that names such locks, but
+    /// doesn't wait for them, so it returns within 500 ms.
     ///
     /// Calling it again is harmless. Cancel-safe: closing continues in the background.
     pub async fn close(&self) {
-        self.handle.close().await;
+        self.handle.close(CloseMode::Plain).await;
+    }
+
+    /// Closes the client like [`close`](Client::close), and releases all its leases, even if their
+    /// work is still running. It also works after `close`, and returns within 500 ms.
+    ///
+    /// The holders see their leases as lost, but another holder can enter before they stop. So use
+    /// it where no work can be left, such as at the end of a test.
+    ///
+    /// Cancel-safe: closing continues in the background.
+    pub async fn force_close(&self) {
+        self.handle.close(CloseMode::Forced).await;
+    }
+
+    /// Closes the client like [`force_close`](Client::force_close), but doesn't log those losses.
+    /// Bindings call this when the holders' process or worker ends.
+    #[doc(hidden)]
+    pub async fn close_at_exit(&self) {
+        self.handle.close(CloseMode::AtExit).await;
+    }
+
+    /// Logs the losses that the watchdog hasn't reported yet. Bindings call this at exit, before
+    /// the host's log closes.
+    #[doc(hidden)]
+    pub async fn log_losses(&self) {
+        if let Some(inner) = self.handle.existing() {
+            inner.log_losses().await;
+        }
     }
 
     /// Returns true if no acquire or background cleanup is in progress. Bindings check this at
@@ -268,7 +300,7 @@ impl Client {
         self.handle.inner()?.engine()
     }
 
-    /// Returns true if [`close`](Client::close) was called.
+    /// Returns true after [`close`](Client::close) or [`force_close`](Client::force_close).
     pub fn is_closed(&self) -> bool {
         self.handle.is_closed()
     }

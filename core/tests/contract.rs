@@ -39,6 +39,7 @@ mod contract {
     mod g10_validation;
     mod g11_transactions;
     mod g12_travel;
+    mod g13_shutdown;
     mod host_runtimes;
     #[cfg(feature = "redis")]
     mod redis_faults;

@@ -13,7 +13,7 @@ To add a language, list it under the capabilities in format.toml, and write a ru
 1. Make one test of each printed entry, under its `name`. Skip an entry that has a text in `skip`.
 2. Give each test an empty space of its `backend`, and make sure that FENCELOCK_URL isn't set.
 3. Run the `steps` in order, and allow each 30 s. If your timers may fire early, wait longer.
-4. If a step fails, print its number and its JSON. At the end, close all clients.
+4. If a step fails, print its number and its JSON. At the end, force all clients to close.
 """
 
 import json

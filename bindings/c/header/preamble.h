@@ -47,6 +47,9 @@
  * child. For ZooKeeper, this is impossible if the parent has ever had a ZooKeeper client.
  *
  * Exit. When the process ends normally, exit() releases all leases and ends all waits within 500
- * ms. After that, the library starts no more callbacks, but a slow one may still be running. The
- * library starts its threads with the first client, and is never unloaded.
+ * ms. On Linux, it does so after all exit functions and destructors of C++, which can therefore
+ * still use locks. Elsewhere, those that you registered before the first connect run after the
+ * release. On every system, such a function can rely on the library to start no more callbacks,
+ * although a slow one may still be running. The library starts its threads with the first client,
+ * and is never unloaded.
  */

@@ -3,11 +3,12 @@
 use std::ffi::c_char;
 use std::ptr;
 
+use fencelock_shared::OpenClient;
 use fencelock_shared::operation::wait;
-use fencelock_shared::{OpenClient, exit};
 
 use crate::call::{call, free, value_or, wait_on_runtime};
 use crate::errors::{fencelock_code, fencelock_error};
+use crate::exit;
 use crate::options::{self, fencelock_client_options};
 use crate::pointer::{self, Opaque, OutPtr};
 use crate::text::StrArg;
@@ -68,8 +69,11 @@ pub unsafe extern "C" fn fencelock_connect_with(
     })
 }
 
-/// Releases all leases of the client, ends all its waits with FENCELOCK_CLOSED and closes its
-/// connections, within 500 ms. You still have to free the client. You may close it twice.
+/// Ends all waits and new requests of the client with FENCELOCK_CLOSED, and closes its connections
+/// once its last lease has ended. You still have to free the client. You may close it twice.
+///
+/// Held leases work as before, so running work keeps its lock. The call logs one warning that names
+/// such locks, but doesn't wait for them, so it returns within 500 ms.
 ///
 /// @param client Any client, also while other threads are using it.
 /// @param[out] err See fencelock_error.
@@ -81,10 +85,29 @@ pub unsafe extern "C" fn fencelock_client_close(
 ) -> fencelock_code {
     // SAFETY: see the header's preamble on output parameters.
     let err = unsafe { OutPtr::new(err) };
-    call(err, || wait(pointer::get(client.cast_const())?.close()))
+    call(err, || wait(pointer::get(client.cast_const())?.close(false)))
 }
 
-/// Returns true after fencelock_client_close().
+/// Closes the client like fencelock_client_close(), and releases all its leases, even if their work
+/// is still running. It also works after fencelock_client_close(), and returns within 500 ms.
+///
+/// The holders see their leases as lost, but another holder can enter before they stop. So use it
+/// where no work can be left, such as at the end of a test.
+///
+/// @param client Any client, also while other threads are using it.
+/// @param[out] err See fencelock_error.
+/// @return As fencelock_client_close().
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn fencelock_client_force_close(
+    client: *mut fencelock_client,
+    err: *mut *mut fencelock_error,
+) -> fencelock_code {
+    // SAFETY: see the header's preamble on output parameters.
+    let err = unsafe { OutPtr::new(err) };
+    call(err, || wait(pointer::get(client.cast_const())?.close(true)))
+}
+
+/// Returns true after fencelock_client_close() or fencelock_client_force_close().
 ///
 /// @return Also true for NULL, for a freed client, and for a client of the parent in a forked
 /// child.
@@ -94,7 +117,7 @@ pub extern "C" fn fencelock_client_is_closed(client: *const fencelock_client) ->
 }
 
 /// Frees a client. Its locks and leases stay usable, and keep its connections until you free them
-/// too. To end all of them, call fencelock_client_close(). NULL and a freed client have no effect.
+/// too. NULL and a freed client have no effect.
 ///
 /// @param client A client, or NULL. Other threads may still be using it.
 #[unsafe(no_mangle)]

@@ -201,9 +201,6 @@ pub unsafe extern "C" fn fencelock_lease_wait_lost(
 /// descriptor. It is borrowed: do not read, write or close it. It is valid until the lease is
 /// freed, even after a loss.
 ///
-/// If another thread closes the client, the descriptor does not become readable. The lease is then
-/// neither held nor lost.
-///
 /// @param lease The lease.
 /// @return The descriptor; -1 for an invalid lease and in a forked child, when the process is
 /// exiting, and when no descriptors are left. Always -1 on Windows; use

@@ -16,6 +16,7 @@
 mod call;
 pub mod client;
 pub mod errors;
+mod exit;
 pub mod info;
 pub mod json;
 pub mod lease;

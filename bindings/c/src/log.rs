@@ -4,11 +4,10 @@ use std::ffi::{c_char, c_void};
 use std::ptr;
 use std::sync::atomic::{AtomicPtr, Ordering};
 
-use fencelock_shared::exit;
 use fencelock_shared::log::{self, Severity};
 
 use crate::call::value_or;
-use crate::text;
+use crate::{exit, text};
 
 /// A warning for operators, such as a lost lease or a release without a reply.
 pub const FENCELOCK_LOG_WARNING: i32 = 1;

@@ -6,6 +6,7 @@ use std::ptr;
 use fencelock::{Caller, Result};
 use fencelock_shared::handles::HandleTarget;
 use fencelock_shared::operation::start;
+use fencelock_shared::runtime::check_not_exiting;
 use fencelock_shared::{CancelToken, Runtime, codes, operation};
 
 use crate::call::{call, catch, free, null_argument};
@@ -108,6 +109,7 @@ pub unsafe extern "C" fn fencelock_acquire_async(
         let function = callback.ok_or_else(|| null_argument("callback"))?;
         let callback = Callback { function, user_data };
         let runtime = Runtime::current()?;
+        check_not_exiting()?;
         let cancel = CancelToken::default();
         if !op.is_null() {
             op.write_object(AsyncAcquire(cancel.clone()))?;
@@ -116,7 +118,7 @@ pub unsafe extern "C" fn fencelock_acquire_async(
         let acquire = lock.lock.acquire(Caller::default(), timeout, cancel.cancelled());
         // The exit of the process cancels the wait. This guard makes it wait for the callback.
         let call_guard = runtime.enter();
-        start(acquire, move |outcome| {
+        start(async move { runtime.until_exit(acquire).await? }, move |outcome| {
             // The engine's thread does all I/O and renews leases, so it must not run the callback.
             runtime.call_host(move || {
                 callback.run(outcome);

@@ -151,6 +151,11 @@ static void do_close(struct run *run, struct outcome *outcome) {
     outcome->code = fencelock_client_close(find(run, CLIENT, "client")->object, &outcome->error);
 }
 
+static void do_force_close(struct run *run, struct outcome *outcome) {
+    fencelock_client *client = find(run, CLIENT, "client")->object;
+    outcome->code = fencelock_client_force_close(client, &outcome->error);
+}
+
 static fencelock_lock_options *lock_options(const struct run *run) {
     fencelock_lock_options *options = fencelock_lock_options_new();
     const json_t *value;
@@ -477,6 +482,7 @@ static const struct step {
 } STEPS[] = {
     {"connect", do_connect},
     {"close", do_close},
+    {"force_close", do_force_close},
     {"lock", do_lock},
     {"lock_all", do_lock_all},
     {"acquire", do_acquire},
@@ -549,7 +555,7 @@ static void run_step(struct run *run) {
 static void clean_up(struct run *run) {
     for (struct entry *entry = run->entries; entry != NULL; entry = entry->previous)
         if (entry->kind == CLIENT) {
-            fencelock_client_close(entry->object, NULL);
+            fencelock_client_force_close(entry->object, NULL);
             fencelock_client_free(entry->object);
         }
     while (run->entries != NULL) {

@@ -236,6 +236,7 @@ static void with_everything_freed(const char *url) {
 static fencelock_lease *lease_released_at_exit;
 
 static void release_at_exit(void) {
+    CHECK_EQ(fencelock_lease_renew(lease_released_at_exit, NULL), FENCELOCK_OK);
     CHECK_EQ(fencelock_release(lease_released_at_exit, NULL), FENCELOCK_OK);
     fencelock_lease_free(lease_released_at_exit);
 }

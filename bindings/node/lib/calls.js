@@ -11,11 +11,34 @@ const WARNING = 'FencelockWarning'
 /** The promises of the calls in flight. */
 const pending = new Map()
 
-const bridge = new native.Bridge(() => deliver(warn))
+/** True if the process ends through the C library's `exit`, whose handlers can reach a module. */
+const HAS_EXIT_HANDLERS =
+  process.platform !== 'win32' && !process.versions.bun && !process.versions.deno
+
+let ownBridge
+
+/**
+ * Returns the bridge of this thread. It keeps all modules around it alive, such as a test file of
+ * Jest, so an import must not create it.
+ */
+function bridge() {
+  if (ownBridge === undefined) {
+    ownBridge = new native.Bridge(() => deliver(warn))
+    // The end of a worker releases its leases without this.
+    if (isMainThread) process.once('exit', beginExit)
+  }
+  return ownBridge
+}
+
+/** Leaves the release for last, because workers and other listeners may still run under a lock. */
+function beginExit() {
+  native.beginExit(HAS_EXIT_HANDLERS)
+  deliver(warnNow)
+}
 
 /** Takes new warnings and ended calls from the native module. */
 function deliver(warn) {
-  const { ended, warnings = [] } = bridge.drain()
+  const { ended, warnings = [] } = ownBridge.drain()
   // The ended calls come first, because a listener for warnings may throw. Otherwise their results
   // would be lost, and their leases would stay held.
   for (const { id, value, error } of ended) {
@@ -71,16 +94,4 @@ function callSync(make) {
   return result
 }
 
-let closesAtExit = false
-
-/** Makes the exit of the process release all leases. The end of a worker does that without this. */
-function closeAtExit() {
-  if (closesAtExit || !isMainThread) return
-  closesAtExit = true
-  process.once('exit', () => {
-    native.closeAll()
-    deliver(warnNow)
-  })
-}
-
-module.exports = { bridge, call, callSync, closeAtExit, completion, warn }
+module.exports = { bridge, call, callSync, completion, warn }

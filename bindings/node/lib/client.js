@@ -3,7 +3,7 @@
 const native = require('./native.js')
 const check = require('./arguments.js')
 const { caller } = require('./caller.js')
-const { bridge, call, callSync, closeAtExit } = require('./calls.js')
+const { bridge, call, callSync } = require('./calls.js')
 const { ClosedError } = require('./errors.js')
 const { fromJson } = require('./json.js')
 const { Lease } = require('./lease.js')
@@ -38,22 +38,22 @@ const LOCK_OPTIONS = {
   metadata: check.text,
   group: check.text,
 }
+const CLOSE_OPTIONS = { force: check.flag }
 
 async function connect(url, options) {
   const given = connectArguments(url, options)
-  return new Client(await call(() => native.connect(bridge, false, ...given)))
+  return new Client(await call(() => native.connect(bridge(), false, ...given)))
 }
 
 function connectSync(url, options) {
   const given = connectArguments(url, options)
-  return new Client(callSync(() => native.connect(bridge, true, ...given)))
+  return new Client(callSync(() => native.connect(bridge(), true, ...given)))
 }
 
 function connectArguments(url, options) {
   const to = url === undefined || url === null ? undefined : check.text(url, 'url')
   const { longestTtl, ...given } = check.options(options, CLIENT_OPTIONS)
   if (longestTtl !== undefined) given.longestTtlMs = longestTtl
-  closeAtExit()
   return [to, asTexts(given)]
 }
 
@@ -97,17 +97,17 @@ class Client {
 
   async resume(detached) {
     check.text(detached, 'the detached lease')
-    const native = await call(() => this.#native.resume(bridge, detached, ...caller(false)))
+    const native = await call(() => this.#native.resume(bridge(), detached, ...caller(false)))
     return new Lease(native, this)
   }
 
   async inspect(name) {
     check.text(name, 'name')
-    return fromJson(await call(() => this.#native.inspect(bridge, name)))
+    return fromJson(await call(() => this.#native.inspect(bridge(), name)))
   }
 
   async list() {
-    return fromJson(await call(() => this.#native.list(bridge)))
+    return fromJson(await call(() => this.#native.list(bridge())))
   }
 
   stats() {
@@ -126,26 +126,28 @@ class Client {
   }
 
   async guarantees() {
-    return fromJson(await call(() => this.#native.guarantees(bridge)))
+    return fromJson(await call(() => this.#native.guarantees(bridge())))
   }
 
   async forceRelease(name) {
     check.text(name, 'name')
-    return call(() => this.#native.forceRelease(bridge, name))
+    return call(() => this.#native.forceRelease(bridge(), name))
   }
 
   // A closed client makes this call too, because a second `close` waits for the first.
-  async close() {
+  async close(options) {
+    const { force = false } = check.options(options, CLOSE_OPTIONS)
     try {
-      await call(() => this.#native.close(bridge, false))
+      await call(() => this.#native.close(bridge(), false, force))
     } catch (error) {
       throwUnlessClosed(error)
     }
   }
 
-  closeSync() {
+  closeSync(options) {
+    const { force = false } = check.options(options, CLOSE_OPTIONS)
     try {
-      callSync(() => this.#native.close(bridge, true))
+      callSync(() => this.#native.close(bridge(), true, force))
     } catch (error) {
       throwUnlessClosed(error)
     }

@@ -155,10 +155,19 @@ export function connect(url?: string | null, options?: ClientOptions): Promise<C
 /** Does the same as {@link connect} for scripts: blocks this thread. */
 export function connectSync(url?: string | null, options?: ClientOptions): Client
 
+/** The options of {@link Client.close}. */
+export interface CloseOptions {
+  /**
+   * Also releases all leases, even after a plain close. Their holders see a loss, but another
+   * holder can enter before they stop. So use it where no work can be left, such as after a test.
+   */
+  force?: boolean
+}
+
 /**
  * The connections to one backend, with one watchdog for all locks. {@link connect} returns it.
  *
- * An open client doesn't keep the process alive. The normal end of the process closes all clients.
+ * A client doesn't keep the process alive. The normal end of the process releases all leases.
  */
 export class Client implements AsyncDisposable, Disposable {
   private constructor()
@@ -223,13 +232,17 @@ export class Client implements AsyncDisposable, Disposable {
   forceRelease(name: string): Promise<boolean>
 
   /**
-   * Releases all leases, ends all waits with ClosedError, and closes the connections, within 500
-   * ms. You can close a client twice.
+   * Ends all waits and new requests with ClosedError, and closes the connections once the last
+   * lease has ended.
+   *
+   * Held leases work as before, so running work keeps its lock. The call emits one warning that
+   * names such locks, but doesn't wait for them, so it resolves within 500 ms. You can close a
+   * client twice.
    */
-  close(): Promise<void>
+  close(options?: CloseOptions): Promise<void>
 
   /** Does the same as {@link close} for scripts: blocks this thread. */
-  closeSync(): void
+  closeSync(options?: CloseOptions): void
 
   /** True once the client was closed. */
   readonly closed: boolean;
@@ -384,9 +397,9 @@ export class Lease implements AsyncDisposable, Disposable {
    * Extends the lease to `ttl` milliseconds from now, by default the lock's ttl. It never shortens
    * the lease, nor extends it beyond `maxHold`. You need it only with `renew: false`.
    *
-   * Rejects with LockLostError when the lock is no longer yours, and with ClosedError. Rejects with
-   * UnavailableError after an outage of 30 s; the lease then lasts until its deadline. Rejects
-   * with InvalidArgumentError if `ttl` is below 100 ms or above 24 h.
+   * Rejects with LockLostError when the lock is no longer yours. Rejects with UnavailableError
+   * after an outage of 30 s; the lease then lasts until its deadline. Rejects with
+   * InvalidArgumentError if `ttl` is below 100 ms or above 24 h.
    */
   renew(ttl?: number): Promise<void>
 

@@ -18,7 +18,7 @@ class Lease {
 
   static {
     leaseSource = (lease) => lease.#source()
-    releaseAfterBlock = (lease) => call(() => lease.#native.release(bridge, false, true))
+    releaseAfterBlock = (lease) => call(() => lease.#native.release(bridge(), false, true))
   }
 
   constructor(native, client) {
@@ -67,11 +67,11 @@ class Lease {
 
   async renew(ttl) {
     if (ttl !== undefined && ttl !== null) check.number(ttl, 'ttl')
-    await call(() => this.#native.renew(bridge, ttl))
+    await call(() => this.#native.renew(bridge(), ttl))
   }
 
   async detach() {
-    return call(() => this.#native.detach(bridge))
+    return call(() => this.#native.detach(bridge()))
   }
 
   async transaction(target, body, options) {
@@ -95,11 +95,11 @@ class Lease {
   }
 
   async release() {
-    await call(() => this.#native.release(bridge, false, false))
+    await call(() => this.#native.release(bridge(), false, false))
   }
 
   releaseSync() {
-    callSync(() => this.#native.release(bridge, true, false))
+    callSync(() => this.#native.release(bridge(), true, false))
   }
 
   async [Symbol.asyncDispose]() {
@@ -109,7 +109,7 @@ class Lease {
 
   [Symbol.dispose]() {
     try {
-      callSync(() => this.#native.release(bridge, true, true))
+      callSync(() => this.#native.release(bridge(), true, true))
     } catch (error) {
       if (releaseErrorToThrow(error) !== undefined) throw error
     }
@@ -132,7 +132,7 @@ class LossSignal {
     this.#name = native.name
     let id
     try {
-      id = native.ended(bridge)
+      id = native.ended(bridge())
     } catch {
       return // the process is ending
     }
@@ -173,7 +173,7 @@ async function releaseOrWarn(lease) {
 }
 
 function releaseErrorToThrow(error) {
-  // The lease belongs to another process, or closing the client has released it.
+  // The lease belongs to another process, or a forced close has cut its release short.
   if (error instanceof ForkedError || error instanceof ClosedError) return undefined
   if (error instanceof UnavailableError) {
     warn(`${error.message}; the release continues in the background`)

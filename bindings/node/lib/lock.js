@@ -37,7 +37,7 @@ class Lock {
 
   async #acquireNative(timeout, cancel) {
     const [taskId, trace] = caller(false)
-    const begin = () => this.#native.acquire(bridge, false, timeout, cancel, taskId, trace)
+    const begin = () => this.#native.acquire(bridge(), false, timeout, cancel, taskId, trace)
     const lease = await call(begin)
     link(lease)
     return lease
@@ -65,7 +65,7 @@ class Lock {
   }
 
   async tryAcquire() {
-    const lease = await call(() => this.#native.tryAcquire(bridge, false, ...caller(false)))
+    const lease = await call(() => this.#native.tryAcquire(bridge(), false, ...caller(false)))
     return lease === null ? null : new Lease(lease, this.#client)
   }
 
@@ -73,14 +73,14 @@ class Lock {
     const { timeout } = check.options(options, ACQUIRE_SYNC_OPTIONS)
     const [taskId, trace] = caller(true)
     const lease = callSync(() =>
-      this.#native.acquire(bridge, true, timeout, undefined, taskId, trace),
+      this.#native.acquire(bridge(), true, timeout, undefined, taskId, trace),
     )
     link(lease)
     return new Lease(lease, this.#client)
   }
 
   tryAcquireSync() {
-    const lease = callSync(() => this.#native.tryAcquire(bridge, true, ...caller(true)))
+    const lease = callSync(() => this.#native.tryAcquire(bridge(), true, ...caller(true)))
     return lease === null ? null : new Lease(lease, this.#client)
   }
 

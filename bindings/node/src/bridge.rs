@@ -110,7 +110,7 @@ impl CompletionQueue {
         drop(ended);
         let clients: Vec<_> = clients.iter().filter_map(Weak::upgrade).collect();
         if let Some(runtime) = Runtime::existing().filter(|_| !clients.is_empty()) {
-            let closing = join_all(clients.iter().map(|client| client.close()));
+            let closing = join_all(clients.iter().map(|client| client.close_at_exit()));
             let closing = async { tokio::time::timeout(runtime::CLOSE_TIMEOUT, closing).await };
             let _ = runtime.block_on(closing);
         }

@@ -94,15 +94,16 @@ impl Client {
         bridge.run(env, false, Call::new(self.0.force_release(name)))
     }
 
-    /// Releases all leases, ends all waits and closes the connections.
+    /// Ends all waits, and closes the connections after the last lease. `force` releases the leases.
     #[napi(catch_unwind)]
     pub fn close(
         &self,
         env: Env,
         bridge: &Bridge,
         blocking: bool,
+        force: bool,
     ) -> Result<CallResult, NativeError> {
-        bridge.run(env, blocking, Call::new(self.0.close()))
+        bridge.run(env, blocking, Call::new(self.0.close(force)))
     }
 
     /// Returns true if the client was closed.

@@ -25,7 +25,7 @@ mod value;
 mod warnings;
 
 use fencelock::Histogram;
-use fencelock_shared::{javascript, log, panic, runtime};
+use fencelock_shared::{exit, javascript, log, panic, runtime};
 use napi_derive::napi;
 
 use crate::errors::{NativeError, to_native_error};
@@ -43,10 +43,16 @@ pub fn version() -> &'static str {
     env!("CARGO_PKG_VERSION")
 }
 
-/// Releases all leases, ends all waits and rejects new work, for the exit of the process.
+/// Writes out the log for the exit of the process. The C library's exit handler then releases all
+/// leases. Without `has_exit_handlers`, this call does so itself.
 #[napi(catch_unwind)]
-pub fn close_all() {
-    runtime::close_all();
+pub fn begin_exit(has_exit_handlers: bool) {
+    if has_exit_handlers {
+        exit::release_at_exit();
+        runtime::begin_exit();
+    } else {
+        runtime::close_all();
+    }
 }
 
 /// Returns the bounds between the buckets of histograms, in seconds.

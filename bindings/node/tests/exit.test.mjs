@@ -2,6 +2,7 @@
 // and releases its leases.
 
 import assert from 'node:assert/strict'
+import { fileURLToPath } from 'node:url'
 import { connect } from '../index.mjs'
 import {
   BACKENDS,
@@ -62,18 +63,17 @@ await waiting.catch(() => {})
   'use at exit': `
 const lease = await lock.acquire()
 process.once('exit', () => {
-  lease.releaseSync() // released already
-  for (const late of [() => lock.acquireSync(), () => fencelock.connectSync('memory:')]) {
-    try {
-      late()
-    } catch (error) {
-      if (error instanceof fencelock.ClosedError) continue
-    }
-    console.error('it went on')
-  }
+  lease.check()
+  lease.releaseSync()
+  fencelock.connectSync('memory:').closeSync()
+  globalThis.late = lock.acquireSync()
   lock.acquire().catch(() => {})
-  client.closeSync()
 })
+`,
+  'a closed client': `
+process.removeAllListeners('warning')
+globalThis.lease = await lock.acquire()
+await client.close()
 `,
   'an error that nobody handles, handled at last': `
 process.setUncaughtExceptionCaptureCallback(() => process.exit(0))
@@ -102,6 +102,44 @@ for (const [what, code] of Object.entries(CASES)) {
     },
   )
 }
+
+for (const ending of ['', 'process.exit()']) {
+  const title = `g13 the exit releases after the last listener${ending && `, with ${ending}`}`
+  onEach(SHARED, title, { skip: SLOW }, async (t, url, name) => {
+    const code = `
+import { execSync } from 'node:child_process'
+const [url, name] = process.argv.slice(1)
+globalThis.lease = await (await fencelock.connect(url)).lock(name, { ttl: 600_000 }).acquire()
+process.once('exit', () => execSync('echo exiting; read line', { stdio: 'inherit' }))
+${ending}
+`
+    const client = await connect(url)
+    t.after(() => client.close())
+    const program = new Program(t, code, url, name)
+    assert.equal(await program.line(), 'exiting')
+    assert.equal(await client.lock(name).tryAcquire(), null)
+    program.process.stdin.write('\n')
+    await program.end()
+    await client.lock(name).using(() => {}, { timeout: HANG_TIMEOUT })
+  })
+}
+
+test('an import starts nothing', async (t) => {
+  const code = `
+import { createHook } from 'node:async_hooks'
+import { createRequire } from 'node:module'
+const require = createRequire(import.meta.url)
+for (const file of Object.keys(require.cache)) if (file.endsWith('.js')) delete require.cache[file]
+const started = []
+createHook({ init: (_, type) => started.push(type) }).enable()
+require(process.argv[1])
+const listeners = process.listenerCount('exit')
+console.log(JSON.stringify([...started]), listeners)
+`
+  const program = new Program(t, code, fileURLToPath(new URL('../lib/index.js', import.meta.url)))
+  assert.equal(await program.line(), '[] 0')
+  await program.end()
+})
 
 onEach(BACKENDS, 'only a wait keeps the process alive', { skip: SLOW }, async (t, url, name) => {
   const code = `

@@ -74,15 +74,20 @@ impl Call {
             Ok(runtime) => runtime,
             Err(closed) => return finish(py, operation::poll_once(work, closed)),
         };
-        let call = runtime.enter();
         let mut outcome =
             py.detach(|| runtime.block_on_with_timeout(SIGNAL_POLL_INTERVAL, work.as_mut()));
         if outcome.is_none() && !is_main_thread(py)? {
-            outcome = Some(py.detach(|| runtime.block_on(&mut work)));
+            outcome = Some(py.detach(|| {
+                runtime.block_on(runtime.until_exit(&mut work)).unwrap_or_else(|_| {
+                    // An acquire gives up, because an exit function may need a mutex that this
+                    // thread holds. Other work continues.
+                    self.interrupt.cancel();
+                    runtime.block_on(&mut work)
+                })
+            }));
         }
         loop {
             if let Some(outcome) = outcome {
-                drop(call);
                 return finish(py, outcome);
             }
             if let Err(interrupt) = py.check_signals() {
@@ -131,7 +136,7 @@ fn finish(py: Python<'_>, outcome: Result<Output>) -> Result<Py<PyAny>, CallErro
 /// then print an error about its closed client, so the thread waits for the end instead. If the end
 /// doesn't come, the exit may need a mutex that the thread holds. `SystemExit` frees that silently.
 pub(crate) fn unless_exiting(py: Python<'_>, error: Error) -> PyResult<Error> {
-    let ending = runtime::check_open().is_err();
+    let ending = runtime::is_exiting();
     // `logging` waits for its handlers at exit, so the log's thread must return.
     if ending && !log::is_log_thread() && interpreter::call(py, "is_daemon", ())?.is_truthy()? {
         py.detach(|| std::thread::sleep(DAEMON_EXIT_TIMEOUT));

@@ -103,8 +103,8 @@ impl Client {
         Ok(Call::new(self.0.force_release(convert::text(name, "name")?)))
     }
 
-    fn close(&self) -> Call {
-        Call::new(self.0.close())
+    fn close(&self, force: bool) -> Call {
+        Call::new(self.0.close(force))
     }
 
     #[getter]

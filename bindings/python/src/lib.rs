@@ -27,7 +27,7 @@ use std::time::Duration;
 use fencelock::Histogram;
 use fencelock::fence::{CONSTRAINT_NAME, Dialect};
 use fencelock_shared::log::Severity;
-use fencelock_shared::{log, panic, runtime};
+use fencelock_shared::{exit, log, panic, runtime};
 use pyo3::prelude::*;
 
 use crate::errors::CallError;
@@ -66,6 +66,20 @@ mod _native {
         module.add("__version__", env!("CARGO_PKG_VERSION"))
     }
 
+    /// Writes out the log, and arranges for `close_all` after all other exit functions.
+    #[pyfunction]
+    fn begin_exit(py: Python<'_>) {
+        // After Ctrl-C, Python ends by the signal, so the C library's exit handlers don't run.
+        // Some servers in turn never finalize Python.
+        // SAFETY: this thread has the GIL, and the function doesn't use Python.
+        unsafe { pyo3::ffi::Py_AtExit(Some(exit::close_all)) };
+        exit::release_at_exit();
+        py.detach(|| {
+            runtime::begin_exit();
+            log::finish(LOG_FLUSH_TIMEOUT);
+        });
+    }
+
     /// Releases all leases, ends all waits and rejects new work, for the exit of the process.
     #[pyfunction]
     fn close_all(py: Python<'_>) {
@@ -100,8 +114,8 @@ fn log_to_python(severity: Severity, message: &str) {
         interpreter::keep_thread_locals(py);
         match interpreter::call(py, "log", (level, message)) {
             Ok(_) => {}
-            Err(error) if runtime::check_open().is_ok() => interpreter::write_unraisable(py, error),
-            // At exit, a handler that uses a lock fails with `Closed`, which is expected. Dropping
+            Err(error) if !runtime::is_exiting() => interpreter::write_unraisable(py, error),
+            // At exit, a handler that waits for a lock fails, which is expected. Dropping
             // the error would run the destructors of the handler's variables.
             Err(error) => std::mem::forget(error),
         }

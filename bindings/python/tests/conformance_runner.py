@@ -113,7 +113,7 @@ class CaseRunner:
     def end(self) -> None:
         self.leases.clear()
         for client in self.all_clients:
-            client.close()
+            client.close(force=True)
         self.loop.stop()
 
     def judged(self, step: Object) -> None:
@@ -145,6 +145,9 @@ class CaseRunner:
 
     def close(self, step: Object) -> None:
         self.clients[step["client"]].close()
+
+    def force_close(self, step: Object) -> None:
+        self.clients[step["client"]].close(force=True)
 
     def lock(self, step: Object) -> None:
         times = dict.fromkeys(("timeout_ms", "ttl_ms", "max_hold_ms", "min_hold_ms"), seconds)

@@ -138,12 +138,14 @@ def name(request: pytest.FixtureRequest) -> str:
 
 @pytest.fixture
 def client(url: str) -> Iterator[fencelock.Client]:
-    with fencelock.connect(url) as client:
-        yield client
+    client = fencelock.connect(url)
+    yield client
+    client.close(force=True)
 
 
 @pytest.fixture
 def other(url: str) -> Iterator[fencelock.Client]:
     """A second client of the same backend."""
-    with fencelock.connect(url) as client:
-        yield client
+    client = fencelock.connect(url)
+    yield client
+    client.close(force=True)

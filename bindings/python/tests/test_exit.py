@@ -100,6 +100,12 @@ ready.wait()
 with lock as lease:
     sys.exit()
 """,
+    "a closed client": """
+import logging
+logging.getLogger("fencelock").addHandler(logging.NullHandler())
+lease = lock.acquire()
+client.close()
+""",
     "a reentrant lock": "lease = client.rlock(name).acquire()",
     "a warning in flight": """
 import logging
@@ -112,15 +118,10 @@ lease = lock.acquire()
     "use at exit": """
 lease = lock.acquire()
 def late():
-    lease.release()  # released already
-    for call in (lock.acquire, lambda: fencelock.connect("memory:"), lease.renew):
-        try:
-            call()
-        except (fencelock.Closed, fencelock.LockLost):
-            continue
-        raise AssertionError(call)
-    client.close()
-    del globals()["lease"]
+    lease.renew()
+    lease.release()
+    with fencelock.connect("memory:") as own, own.lock("a"):
+        lock.acquire()
 # This is registered before the first connect, so it runs after fencelock's handler.
 at_end.append(late)
 """,
@@ -150,6 +151,60 @@ atexit.register(lambda: at_end[0]())
             return info.state == "free" and not info.queue
 
         wait_until(released, limit=5)  # without a release, the ttl of 10 s would have to pass
+
+
+# The work only ends when the test says so, while the program is exiting.
+WORK_DURING_EXIT = """
+import atexit, multiprocessing, os, sys, threading
+holding, done = threading.Event(), threading.Event()
+
+def work():
+    with fencelock.connect(sys.argv[1]).lock(sys.argv[2], ttl=600).acquire():
+        holding.set()
+        os.read(0, 1)
+        done.set()
+
+def wait_for_work():
+    print("exiting", flush=True)
+    done.wait()
+
+def start(daemon):
+    threading.Thread(target=work, daemon=daemon).start()
+    holding.wait()
+
+def child():
+    os.dup2(stdin, 0)
+    start(daemon=False)
+    threading.Thread(target=lambda: (threading.main_thread().join(), wait_for_work())).start()
+
+import fencelock
+"""
+EXITS = {
+    "an exit function": "atexit.register(wait_for_work); start(daemon=True)",
+    "a child of multiprocessing": """
+stdin = os.dup(0)
+multiprocessing.get_context("fork").Process(target=child).start()
+""",
+}
+
+
+@pytest.mark.parametrize("case", EXITS)
+def test_g13_the_exit_releases_last(shared_url: str, name: str, case: str) -> None:
+    code = WORK_DURING_EXIT + EXITS[case]
+    with fencelock.connect(shared_url) as client, Program(code, shared_url, name) as program:
+        assert program.line() == "exiting"
+        with pytest.raises(fencelock.LockTimeout):
+            client.lock(name).acquire(timeout=1)
+        program.say("")
+        program.end()
+        client.lock(name).acquire(timeout=HANG_TIMEOUT).release()
+
+
+def test_g7_an_exit_by_ctrl_c_releases(shared_url: str, name: str) -> None:
+    code = PRELUDE + "lease = lock.acquire(); raise KeyboardInterrupt"
+    with fencelock.connect(shared_url) as client, Program(code, shared_url, name) as program:
+        assert program.process.wait(HANG_TIMEOUT) == -signal.SIGINT
+        wait_until(lambda: not client.lock(name).locked(), limit=5)
 
 
 def test_g7_exit_from_many_daemon_threads_20_times(shared_url: str, name: str) -> None:

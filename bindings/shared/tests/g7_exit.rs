@@ -1,4 +1,4 @@
-//! After `close_all`, the host tears itself down. So none of its functions may start any more.
+//! After `begin_exit`, the host tears itself down. So none of its functions may start any more.
 
 use std::cell::RefCell;
 use std::sync::mpsc::{Sender, channel};
@@ -38,7 +38,7 @@ fn g7_no_function_of_the_host_starts_after_the_exit() {
         tracing::warn!(target: "fencelock", "lease lost");
     }
     BARRIER.wait();
-    runtime::close_all();
+    runtime::begin_exit();
     BARRIER.wait();
 
     let (sender, called) = channel();

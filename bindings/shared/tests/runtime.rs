@@ -23,10 +23,13 @@ fn g7_exit_releases_leases_ends_waits_and_rejects_new_work_slow() {
         std::thread::sleep(Duration::from_millis(1));
     }
 
+    runtime::begin_exit();
+    wait(lease.renew(None)).unwrap();
+
     let start = Instant::now();
     runtime::close_all();
     assert!(start.elapsed() < Duration::from_millis(600), "{:?}", start.elapsed());
-    assert!(!lease.is_held() && !lease.is_lost());
+    assert!(lease.is_lost());
     assert_eq!(waiter.join().unwrap().unwrap_err().kind(), ErrorKind::Closed);
     assert_eq!(Runtime::current().err().unwrap().kind(), ErrorKind::Closed);
 

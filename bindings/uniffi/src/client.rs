@@ -89,7 +89,7 @@ impl Client {
     /// Releases all leases and ends all waits. It isn't named `close`, because uniffi's Kotlin code
     /// uses that name for freeing this object.
     pub async fn shutdown(&self) -> std::result::Result<(), FencelockError> {
-        run_detached(self.client.close()).await
+        run_detached(self.client.close(false)).await
     }
 }
 

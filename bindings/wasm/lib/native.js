@@ -145,10 +145,10 @@ class Client extends Handle {
     return this.begin('forceRelease', [name])
   }
 
-  close(_, isBlocking) {
+  close(_, isBlocking, force) {
     if (this.instance.failure) throw { code: 'CLOSED', message: 'the client is closed' }
-    const id = this.begin('close')
-    // The call continues anyway, so that no lock stays held.
+    const id = this.begin('close', [force])
+    // The call continues anyway, so that no wait and no connection is left.
     rejectBlocking(isBlocking, 'await client.close()')
     return id
   }
@@ -291,7 +291,7 @@ module.exports = {
   connect,
   checkTimeout: (timeout) => sharedInstance().call('checkTimeout', time(timeout)),
   /** Does nothing. A release would need the event loop, which no longer runs at exit. */
-  closeAll() {},
+  beginExit() {},
   /** Sets the compiled module. The entry of each host calls this. */
   load(module) {
     compiled = module

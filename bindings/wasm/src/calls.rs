@@ -41,7 +41,8 @@ pub(crate) enum Call {
     Guarantees(CallId, Handle),
     Stats((Handle,)),
     ForceRelease(CallId, Handle, String),
-    Close(CallId, Handle),
+    /// The flag is `force`.
+    Close(CallId, Handle, bool),
     IsClosed((Handle,)),
 
     /// The last two arguments are the caller's task id and its trace.
@@ -110,8 +111,12 @@ pub(crate) fn make(call: Call) -> Result<Value> {
         Call::ForceRelease(id, of, name) => {
             begin_on(id, of, async move |it: &Client| it.force_release(&name).await)
         }
-        Call::Close(id, of) => begin_on(id, of, async |it: &Client| {
-            it.close().await;
+        Call::Close(id, of, force) => begin_on(id, of, async move |it: &Client| {
+            if force {
+                it.force_close().await
+            } else {
+                it.close().await
+            }
             Ok(())
         }),
         Call::IsClosed((of,)) => client(of).is_closed().into(),

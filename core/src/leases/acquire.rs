@@ -77,6 +77,7 @@ impl LockSpec {
         timeout: Option<Duration>,
         mut cancelled: Pin<&mut (impl Future<Output = ()> + Send)>,
     ) -> Result<Option<LeaseGuard>> {
+        let _close_blocker = client.block_close();
         let deadline = timeout.map(|timeout| Instant::now().plus(timeout));
         let options = &self.options;
         // Use interim options until all names are acquired. The leases acquired so far must not
@@ -106,6 +107,11 @@ impl LockSpec {
             // Start over if one of the leases was lost while waiting for the remaining names.
             if let Some(mut all) = all.filter(LeaseGuard::is_held) {
                 all.apply_options(options);
+                // A forced close may have missed these new leases, so don't return them.
+                if let Err(closed) = client.check_usable() {
+                    all.leases.iter().for_each(|held| held.skip_min_hold());
+                    return Err(closed);
+                }
                 return Ok(Some(all));
             }
         }

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::client_inner::{ClientInner, ClientRef};
+use super::close::CloseMode;
 use crate::config::settings::Settings;
 use crate::config::url::BackendUrl;
 use crate::error::{Error, Result};
@@ -60,10 +61,10 @@ impl ClientHandle {
         self.is_closed.load(Ordering::Acquire)
     }
 
-    pub(crate) async fn close(&self) {
+    pub(crate) async fn close(&self, mode: CloseMode) {
         self.is_closed.store(true, Ordering::Release);
         if let Some(inner) = self.existing() {
-            inner.close().await;
+            inner.close(mode).await;
         }
     }
 }

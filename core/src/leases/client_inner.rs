@@ -4,10 +4,9 @@ use std::future::Future;
 use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use futures_util::FutureExt;
-use tokio_util::sync::CancellationToken;
+use tokio::sync::OnceCell;
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
@@ -17,7 +16,7 @@ use super::local_queues::{LocalQueues, RequestSlots};
 use super::registry::{Registry, RenewPolicy};
 use super::release::WITHDRAWAL_TIMEOUT;
 use super::single_flight::{SharedReply, SingleFlight};
-use super::{release, watchdog};
+use super::watchdog;
 use crate::backend::{self, Backend, ReplyFuture};
 use crate::config::settings::Settings;
 use crate::config::url::BackendUrl;
@@ -26,14 +25,9 @@ use crate::diagnostics::info::LockInfo;
 use crate::error::{Error, ErrorKind, Result};
 use crate::name::Name;
 use crate::protocol::messages::ReleaseReply;
-use crate::runtime::clock::{Alarm, timeout, with_timeout};
+use crate::runtime::clock::{Alarm, with_timeout};
 use crate::runtime::engine::Engine;
 use crate::runtime::fork;
-
-/// The maximum time that `close` waits for pending releases.
-const CLOSE_TIMEOUT: Duration = Duration::from_millis(450);
-/// The maximum time that `close` waits for the backend to disconnect.
-const DISCONNECT_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// The most inspections that stay in flight after their callers have stopped waiting.
 const MAX_LATE_INSPECTIONS: usize = 8;
@@ -51,11 +45,10 @@ pub(crate) struct ClientInner {
     pub(crate) group_counters: GroupCounters,
     pub(super) inspections: SingleFlight<Name, LockInfo>,
     pub(super) engine: &'static Engine,
-    /// Tracks the acquires and background cleanup that `close` must wait for.
+    /// Tracks the acquires, releases and background cleanup that `close` must wait for.
     tasks: TaskTracker,
-    closed: AtomicBool,
-    /// Signals that `close` has finished.
-    shutdown_done: CancellationToken,
+    pub(super) closed: AtomicBool,
+    pub(super) disconnected: OnceCell<()>,
     /// The process that created this state.
     ///
     /// A forked child has none of the parent's threads, so a mutex that one of them held stays
@@ -103,9 +96,11 @@ impl ClientInner {
         })?;
         let request_slots =
             settings.backend_kind.request_slots().map(RequestSlots::new).transpose()?;
+        let tasks = TaskTracker::new();
         engine.spawn(watchdog::run(
             registry.clone(),
             backend.clone(),
+            tasks.clone(),
             alarm,
             settings.request_timeout,
         ));
@@ -119,9 +114,9 @@ impl ClientInner {
             group_counters: GroupCounters::default(),
             inspections: SingleFlight::default(),
             engine,
-            tasks: TaskTracker::new(),
+            tasks,
             closed: AtomicBool::new(false),
-            shutdown_done: CancellationToken::new(),
+            disconnected: OnceCell::new(),
             pid: fork::id(),
         }))
     }
@@ -220,42 +215,15 @@ impl ClientInner {
         self.tasks.token()
     }
 
-    /// Returns true if no acquire or background cleanup is in progress.
+    /// Returns true if no acquire, release or background cleanup is in progress.
     pub(crate) fn is_settled(&self) -> bool {
         self.tasks.is_empty()
     }
 
-    /// Waits until no acquire or background cleanup is in progress.
+    /// Waits until no acquire, release or background cleanup is in progress.
     pub(crate) async fn settled(&self) {
         self.tasks.close();
         self.tasks.wait().await;
-    }
-
-    /// Releases all leases, ends all waits and closes the connections.
-    ///
-    /// Closing runs in its own task, so it completes even if the caller stops waiting.
-    pub(crate) async fn close(self: &Arc<Self>) {
-        if !self.closed.swap(true, Ordering::AcqRel) {
-            let client = self.clone();
-            // The guard signals `shutdown_done` when it is dropped, so `close` returns even if the
-            // task panics.
-            let done = self.shutdown_done.clone().drop_guard();
-            self.engine.spawn(async move {
-                client.shut_down().await;
-                drop(done);
-            });
-        }
-        self.shutdown_done.cancelled().await;
-    }
-
-    async fn shut_down(self: &Arc<Self>) {
-        self.local_queues.close();
-        self.request_slots.iter().for_each(RequestSlots::close);
-        self.registry.wake_waiters();
-        release::release_all(self);
-        let _ = timeout(CLOSE_TIMEOUT, self.settled()).await;
-        let _ = timeout(DISCONNECT_TIMEOUT, self.backend.close()).await;
-        watchdog::log_losses_and_stop(&self.registry);
     }
 }
 

@@ -79,7 +79,6 @@ impl LeaseGuard {
     pub(crate) async fn renew_for(&self, ttl: Duration) -> Result<()> {
         let ttl = self.client.settings.check_ttl(ttl);
         let ttl = ttl.map_err(|e| e.for_lock(&self.leases.first().waiter.name))?;
-        self.client.check_usable()?;
         self.check()?;
         let (first, timeout) = (self.leases.first(), self.client.settings.request_timeout);
         let until = self.leases.deadline().min(Instant::now().plus(RETRY_TIME));

@@ -5,6 +5,7 @@
 pub(crate) mod acquire;
 pub(crate) mod client_handle;
 pub(crate) mod client_inner;
+pub(crate) mod close;
 mod counters;
 pub(crate) mod guard;
 pub(crate) mod held_lease;

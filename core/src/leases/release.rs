@@ -13,6 +13,7 @@ use super::held_lease::{HeldLease, LeaseState};
 use super::local_queues::QueueEntry;
 use super::offer::Offer;
 use super::retry::Retry;
+use super::watchdog::log_loss;
 use crate::backend::ReplyFuture;
 use crate::error::{Error, Result};
 use crate::protocol::messages::{AcquireReply, LockRequest, ReleaseReply};
@@ -40,6 +41,8 @@ pub(crate) async fn release(
     held: &Arc<HeldLease>,
     timeout: Duration,
 ) -> Result<ReleaseReply> {
+    // A closed client disconnects after its last lease, and must not cut this request off.
+    let _close_blocker = client.block_close();
     match begin_release(client, held) {
         LeaseState::Held | LeaseState::Releasing => {}
         LeaseState::Released | LeaseState::Detached => return Ok(ReleaseReply::Released),
@@ -52,16 +55,22 @@ pub(crate) async fn release(
 
 /// Releases a lease in the background, unless it has ended or its release has begun.
 pub(crate) fn release_in_background(client: &Arc<ClientInner>, held: &Arc<HeldLease>) {
+    let _close_blocker = client.block_close();
     if begin_release(client, held) == LeaseState::Held {
         client.spawn_cleanup(release_with_retries(client, held));
     }
 }
 
-/// Releases all leases of a closing client, in batches where the backend has them. The releases
-/// continue in the background.
-pub(super) fn release_all(client: &Arc<ClientInner>) {
+/// Logs the lost leases of a closing client, and releases them in the background, in batches where
+/// the backend has them. Call this function on the engine's thread, so that the watchdog can't log
+/// the same loss.
+pub(super) fn release_lost_leases(client: &Arc<ClientInner>) {
     let mut leases = client.registry.leases();
-    leases.retain(|held| begin_release(client, held) == LeaseState::Held);
+    leases.retain(|held| held.is_lost());
+    for held in &leases {
+        client.registry.unregister(held.waiter.owner);
+        log_loss(held);
+    }
     let now = Instant::now();
     let (plain, others): (Vec<_>, Vec<_>) = leases.into_iter().partition(|held| {
         held.waiter.limit == 1 && !held.needs_tombstone && held.remaining_cooldown(now).is_zero()
@@ -78,17 +87,18 @@ pub(super) fn release_all(client: &Arc<ClientInner>) {
 
 async fn release_batch(client: ClientRef, batch: Vec<Arc<HeldLease>>) -> Result<ReleaseReply> {
     let leases = batch.iter().map(|held| (held.waiter.clone(), held.token)).collect();
-    match with_timeout(BATCH_TIMEOUT, client.backend.release_batch(leases)).await {
-        Some(Ok(true)) => batch.iter().for_each(|held| held.finish_release(ReleaseReply::Released)),
+    let reply = with_timeout(BATCH_TIMEOUT, client.backend.release_batch(leases)).await;
+    if !matches!(reply, Some(Ok(true))) {
         // Repeating a release is harmless (G8).
-        _ => release_each(&client, &batch),
+        release_each(&client, &batch);
     }
     Ok(ReleaseReply::Released)
 }
 
 fn release_each(client: &Arc<ClientInner>, leases: &[Arc<HeldLease>]) {
     for held in leases {
-        client.spawn_cleanup(release_with_retries(client, held));
+        let (owner, held) = (ClientRef::new(client.clone()), held.clone());
+        client.spawn_cleanup(async move { send_release(&owner, &held).await });
     }
 }
 
@@ -114,7 +124,7 @@ fn begin_release(client: &Arc<ClientInner>, held: &Arc<HeldLease>) -> LeaseState
     state
 }
 
-/// Sends release requests until the backend replies or the deadline passes.
+/// Completes the release of a lease, unless a concurrent call has done so.
 fn release_with_retries(
     client: &Arc<ClientInner>,
     held: &Arc<HeldLease>,
@@ -127,20 +137,25 @@ fn release_with_retries(
             LeaseState::Lost => return Ok(ReleaseReply::Lost),
             LeaseState::Held | LeaseState::Releasing => {}
         }
-        // The attempts continue past the deadline for one request timeout. Without a reply, the
-        // caller can't tell if the lease was still held.
-        let max_timeout = client.settings.request_timeout;
-        let until = held.deadline().max(Instant::now()).plus(max_timeout);
-        let retry = Retry { timeout: held.request_timeout, max_timeout, until, lease: Some(&held) };
-        let HeldLease { ref waiter, token, needs_tombstone, .. } = *held;
-        let send = || match held.remaining_cooldown(Instant::now()) {
-            Duration::ZERO => client.backend.release(waiter, Some(token), needs_tombstone),
-            left => client.backend.release_with_cooldown(waiter, token, needs_tombstone, left),
-        };
-        let reply = retry.run(send).await.map_err(|e| e.for_lock(&waiter.name))?;
+        let reply = send_release(&client, &held).await?;
         held.finish_release(reply);
         Ok(reply)
     }
+}
+
+/// Sends release requests until the backend replies or the deadline passes.
+async fn send_release(client: &ClientInner, held: &HeldLease) -> Result<ReleaseReply> {
+    // The attempts continue past the deadline for one request timeout. Without a reply, the
+    // caller can't tell if the lease was still held.
+    let max_timeout = client.settings.request_timeout;
+    let until = held.deadline().max(Instant::now()).plus(max_timeout);
+    let retry = Retry { timeout: held.request_timeout, max_timeout, until, lease: Some(held) };
+    let HeldLease { ref waiter, token, needs_tombstone, .. } = *held;
+    let send = || match held.remaining_cooldown(Instant::now()) {
+        Duration::ZERO => client.backend.release(waiter, Some(token), needs_tombstone),
+        left => client.backend.release_with_cooldown(waiter, token, needs_tombstone, left),
+    };
+    retry.run(send).await.map_err(|e| e.for_lock(&waiter.name))
 }
 
 /// A request to remove a cancelled or timed-out waiter from the backend.

@@ -403,7 +403,7 @@ impl<'a, 'b> Waiter<'a, 'b> {
         let held = Arc::new(held.in_cohort(cohort_entry, grant.token));
         client.add_lease(&held, RenewPolicy::Never);
         let lease = LeaseGuard::new(held, Arc::clone(client), holder_trace.clone());
-        // `close` releases only the leases that it finds in the registry, so it may have missed
+        // `close` only knows the leases that it finds in the registry, so it may have missed
         // this one. If the client is closed, dropping `lease` here releases it.
         client.check_usable().map(|()| lease)
     }

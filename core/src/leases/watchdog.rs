@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use tokio_util::task::TaskTracker;
 
 use super::held_lease::HeldLease;
 use super::registry::{BatchReply, Registry, RenewalFailure, RenewalId};
@@ -28,6 +29,7 @@ type PendingRequest = Pin<Box<dyn Future<Output = Option<BatchReply>> + Send>>;
 pub(super) async fn run(
     registry: Arc<Registry>,
     backend: Arc<dyn Backend>,
+    tasks: TaskTracker,
     mut alarm: Alarm,
     request_timeout: Duration,
 ) {
@@ -58,22 +60,13 @@ pub(super) async fn run(
         }
         for held in due.lost {
             log_loss(&held);
-            in_flight.push(release_lost_lease(&*backend, &held, request_timeout));
+            let release = release_lost_lease(&*backend, &held, request_timeout);
+            in_flight.push(Box::pin(tasks.track_future(release)));
         }
     }
 }
 
-/// Logs the lost leases that haven't been reported yet, and stops the watchdog.
-///
-/// The process may exit right after `close`, before the watchdog could log them. Call this function
-/// on the engine's thread, where the watchdog runs.
-pub(super) fn log_losses_and_stop(registry: &Registry) {
-    let due = registry.entries().take_due_leases(Instant::now());
-    due.lost.iter().for_each(|held| log_loss(held));
-    registry.stop_watchdog();
-}
-
-fn log_loss(held: &HeldLease) {
+pub(super) fn log_loss(held: &HeldLease) {
     if !held.is_loss_expected() {
         tracing::warn!(lock = %held.waiter.name, token = held.fencing_token.get(), "lease lost");
     }
@@ -130,10 +123,10 @@ fn release_lost_lease(
     backend: &dyn Backend,
     held: &HeldLease,
     timeout: Duration,
-) -> PendingRequest {
+) -> impl Future<Output = Option<BatchReply>> + use<> {
     let request = backend.release(&held.waiter, Some(held.token), held.needs_tombstone);
-    Box::pin(async move {
+    async move {
         let _ = with_timeout(timeout, request).await;
         None
-    })
+    }
 }

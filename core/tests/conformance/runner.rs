@@ -55,7 +55,7 @@ pub(crate) async fn run(namespace: Namespace, steps: &[Object]) -> Result<(), St
     }
     runner.leases.clear();
     for client in &runner.all_clients {
-        client.close().await;
+        client.force_close().await;
     }
     outcome
 }
@@ -97,6 +97,7 @@ impl Runner {
         match text(step, "do")? {
             "connect" => self.connect(step).await?,
             "close" => self.client(step)?.close().await,
+            "force_close" => self.client(step)?.force_close().await,
             "lock" => {
                 let options = lock_options(step)?;
                 let lock = self.client(step)?.lock_with(text(step, "name")?, options)?;

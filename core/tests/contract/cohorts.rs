@@ -136,7 +136,7 @@ async fn g6_an_earlier_caller_cannot_touch_its_successor(fixture: Fixture) {
     expect_soon("the background work", client.settled()).await;
     assert!(unfair(&other).try_acquire().await.unwrap().is_none());
     next.renew().await.unwrap();
-    client.close().await;
+    client.force_close().await;
     assert!(!next.is_held(), "the client still knew the successor");
 }
 

@@ -17,9 +17,7 @@ on_each_backend!(
     g7_a_dropped_lease_is_released,
     g7_a_cancelled_release_continues_and_a_second_one_succeeds,
     #[ignore = "slow: make test-core"]
-    g7_closing_a_client_releases_its_leases_and_ends_its_waits_slow,
-    #[ignore = "slow: make test-core"]
-    g7_closing_releases_many_leases_and_hands_over_those_with_waiters_slow,
+    g7_a_forced_close_releases_many_leases_and_hands_over_those_with_waiters_slow,
     #[ignore = "slow: make test-core"]
     g7_a_cancelled_close_continues_and_a_second_one_waits_for_it_slow,
     #[ignore = "slow: make test-core"]
@@ -143,36 +141,9 @@ async fn g7_a_cancelled_release_continues_and_a_second_one_succeeds(fixture: Fix
     lease.release().await.unwrap();
 }
 
-async fn g7_closing_a_client_releases_its_leases_and_ends_its_waits_slow(fixture: Fixture) {
-    let (client, other) = (fixture.client().await, fixture.client().await);
-    let held = lock(&client, "a", ms(30_000)).acquire().await.unwrap();
-    let elsewhere = lock(&other, "b", ms(30_000)).acquire().await.unwrap();
-    let waiting = lock(&client, "b", ms(30_000));
-    let waiting = tokio::spawn(async move { waiting.acquire().await });
-    wait_until("the waiter", || async { !other.inspect("b").await.unwrap().queue.is_empty() })
-        .await;
-    let start = Instant::now();
-    client.close().await;
-    assert!(start.elapsed() < ms(5_000), "{:?}", start.elapsed());
-    assert!(!held.is_held() && !held.is_lost());
-    let error = expect_soon("the end of the wait", waiting).await.unwrap().unwrap_err();
-    assert_eq!(error.kind().code(), "CLOSED");
-    for closed in [
-        client.lock("c").unwrap().acquire().await,
-        client.lock("c").unwrap().acquire_timeout(ms(0)).await,
-    ] {
-        assert_eq!(closed.unwrap_err().kind().code(), "CLOSED");
-    }
-    assert_eq!(client.inspect("a").await.unwrap_err().kind().code(), "CLOSED");
-    wait_until("nothing left", || async {
-        free_and_unqueued(&other, "a").await && other.inspect("b").await.unwrap().queue.is_empty()
-    })
-    .await;
-    elsewhere.release().await.unwrap();
-    client.close().await;
-}
-
-async fn g7_closing_releases_many_leases_and_hands_over_those_with_waiters_slow(fixture: Fixture) {
+async fn g7_a_forced_close_releases_many_leases_and_hands_over_those_with_waiters_slow(
+    fixture: Fixture,
+) {
     for has_waiter in [false, true] {
         let (client, other) = (fixture.client().await, fixture.client().await);
         let mut leases = Vec::new();
@@ -185,8 +156,8 @@ async fn g7_closing_releases_many_leases_and_hands_over_those_with_waiters_slow(
         let queue = async || other.inspect("0").await.unwrap().queue.len();
         wait_until("the waiter", || async { queue().await == usize::from(has_waiter) }).await;
         let start = Instant::now();
-        client.close().await;
-        assert!(leases.iter().all(|lease| !lease.is_held() && !lease.is_lost()));
+        client.force_close().await;
+        assert!(leases.iter().all(|lease| lease.is_lost()));
         if let Some(waiter) = waiter {
             expect_soon("the handover", waiter).await.unwrap();
         }
@@ -201,7 +172,7 @@ async fn g7_a_cancelled_close_continues_and_a_second_one_waits_for_it_slow(fixtu
     let (client, other) = (fixture.client().await, fixture.client().await);
     let held = lock(&client, "a", ms(30_000)).acquire().await.unwrap();
     {
-        let closing = client.close();
+        let closing = client.force_close();
         tokio::pin!(closing);
         let _ = futures_util::poll!(closing.as_mut());
     }

@@ -189,7 +189,7 @@ extern "system" fn Java_dev_fencelock_Native_close<'l>(
     handle: jlong,
     out: JLongArray<'l>,
 ) -> JByteArray<'l> {
-    begin(&mut env, &out, call_id, |_, _| Ok(get::<OpenClient>(handle)?.close()))
+    begin(&mut env, &out, call_id, |_, _| Ok(get::<OpenClient>(handle)?.close(false)))
 }
 
 /// Frees the handle when Java no longer refers to the client. The client's leases keep it alive.

@@ -79,7 +79,7 @@ class CaseRunner {
   }
 
   async close() {
-    await Promise.all(this.allClients.map((client) => client.close()))
+    await Promise.all(this.allClients.map((client) => client.close({ force: true })))
   }
 
   /** Executes a step and checks its outcome. */
@@ -181,6 +181,7 @@ const byBytes = (a, b) => Buffer.compare(Buffer.from(a), Buffer.from(b))
 const STEPS = {
   connect,
   close: (runner, step) => runner.clients.get(step.client).close(),
+  force_close: (runner, step) => runner.clients.get(step.client).close({ force: true }),
   lock: async (runner, step) => {
     const client = runner.clients.get(step.client)
     runner.locks.set(step.as, client.lock(step.name, given(step, LOCK)))

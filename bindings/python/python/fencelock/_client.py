@@ -251,19 +251,23 @@ class Client:
         """``force_release`` for asyncio."""
         return bool(await run(self._native.force_release(name)))
 
-    def close(self) -> None:
-        """Releases all leases, ends all waits with Closed and closes the connections.
+    def close(self, *, force: bool = False) -> None:
+        """Ends all waits and new requests with Closed, and closes the connections once the last
+        lease has ended.
 
-        This takes at most 500 ms. You can close a client twice.
+        Held leases work as before, so running work keeps its lock. The call logs one warning that
+        names such locks, but doesn't wait for them, so it returns within 500 ms. You can close a
+        client twice.
+
+        ``force=True`` also releases all leases. Their holders see a loss, but another holder can
+        enter before they stop. So use it where no work can be left, such as in a test's fixture.
         """
-        call = self._native.close()
-        if not self.closed:
-            wait(call)
+        if force or not self.closed:
+            wait(self._native.close(force))
 
-    def close_async(self) -> Coroutine[Any, Any, None]:
+    def close_async(self, *, force: bool = False) -> Coroutine[Any, Any, None]:
         """``close`` for asyncio. If it is cancelled, it continues in the background."""
-        call = self._native.close()
-        return no_op() if self.closed else run_uncancellable(call)
+        return run_uncancellable(self._native.close(force)) if force or not self.closed else no_op()
 
     @property
     def closed(self) -> bool:

@@ -1,6 +1,6 @@
-"""The end of the process. It releases all leases and ends all waits within half a second.
+"""The end of the process, which releases all leases after the other exit functions have run.
 
-It then waits up to five seconds for a warning that is being logged.
+Daemon threads keep running until then, so an earlier release would free a lock under their work.
 """
 
 import atexit
@@ -10,6 +10,7 @@ import atexit
 import logging  # noqa: F401
 import os
 import sys
+import threading
 
 from . import _native
 
@@ -22,11 +23,31 @@ def register() -> None:
     if _registered_in == os.getpid():
         return
     _registered_in = os.getpid()
-    atexit.register(_native.close_all)
-    # A child of multiprocessing ends with os._exit. Up to Python 3.12, it runs only its own
-    # finalizers and no atexit functions.
+    atexit.register(_native.begin_exit)
+    # A forked child of multiprocessing ends with os._exit, so its finalizers are the last chance.
     if "multiprocessing.util" in sys.modules:
-        from multiprocessing import parent_process, util
+        from multiprocessing import get_start_method, parent_process, util
 
-        if parent_process() is not None:
-            util.Finalize(None, _native.close_all, exitpriority=0)
+        if parent_process() is not None and get_start_method(allow_none=True) != "spawn":
+            util.Finalize(None, _close_after_other_threads, exitpriority=-sys.maxsize)
+
+
+def _close_after_other_threads() -> None:
+    """Closes all clients after the last thread that the child waits for.
+
+    Up to Python 3.12, a child only waits for its threads after its finalizers.
+    """
+
+    def others() -> list[threading.Thread]:
+        own = (threading.main_thread(), threading.current_thread())
+        return [it for it in threading.enumerate() if not it.daemon and it not in own]
+
+    def close() -> None:
+        while threads := others():
+            threads[0].join()
+        _native.close_all()
+
+    if others():
+        threading.Thread(target=close, name="fencelock-exit").start()
+    else:
+        close()

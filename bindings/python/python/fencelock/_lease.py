@@ -73,8 +73,8 @@ class Lease(Transactional):
 
     Dropping the lease doesn't release the lock, because the work under the lock may still be
     running. You get a warning once ``lock.release()`` can't reach the lease either. The lock then
-    stays held until you close its client. With ``renew=False`` or ``max_hold``, it also ends by
-    itself.
+    stays held until the process exits, or you close its client with ``force=True``. With
+    ``renew=False`` or ``max_hold``, it also ends by itself.
 
     A lease can't stop your code between a check and the next write. Pass ``token`` along with the
     write.
@@ -92,8 +92,7 @@ class Lease(Transactional):
         register_lease(self)
 
     def __del__(self) -> None:
-        if hasattr(self, "_native") and self.held:
-            self._native.keep()
+        if hasattr(self, "_native") and self.held and self._native.keep():
             _log.warning(
                 'lock "%s" stays held: its lease was dropped without release(). '
                 "Write `with lock:`, or keep the lease and release it",
@@ -158,7 +157,7 @@ class Lease(Transactional):
         shortened.
 
         Raises LockLost when the lock is no longer yours. Raises Unavailable after an outage of
-        30 s; the lease then lasts until its deadline. Raises Closed, Forked.
+        30 s; the lease then lasts until its deadline. Raises Forked.
         """
         wait(self._native.renew(ttl))
 
@@ -355,7 +354,7 @@ def _handle_release_error(error: FencelockError, body: BaseException | None) -> 
     """Handles an error of the release at the end of a block: ignores, logs, raises or attaches
     it."""
     if isinstance(error, (Forked, Closed)):
-        return  # the parent owns the lease, or closing the client has released it
+        return  # the parent owns the lease, or a forced close has cut its release short
     if isinstance(error, Unavailable):
         _log.warning("%s; the release continues in the background", error)
         return

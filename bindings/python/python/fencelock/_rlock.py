@@ -212,7 +212,7 @@ class RLock(Block, Transactional):
     client counts the holds, so two objects of one name agree. It has all methods of ``Lock``.
 
     Each ``acquire`` returns a lease that releases exactly this hold, once. Dropping the lease
-    releases nothing. You can still call ``release`` on the lock, or close the client.
+    releases nothing. You can still call ``release`` on the lock.
 
     After a loss, an acquire raises LockLost inside a block of the lost lease. Elsewhere it starts
     afresh once the owner has seen the loss, for example through ``held`` or a LockLost. With

@@ -2,11 +2,9 @@
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
-use std::time::Duration;
 
 use fencelock::engine::process_id;
 use fencelock::{Client, ClientOptions, Result};
-use futures_util::future::join_all;
 
 use crate::runtime::{self, Runtime};
 
@@ -85,7 +83,7 @@ pub(crate) struct Clients {
 impl Clients {
     fn add(&self, client: &Arc<OpenClient>) -> Result<()> {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-        // `close_all` takes the list under the same mutex. Otherwise it would miss a client that
+        // `close_all` reads the list under the same mutex. Otherwise it would miss a client that
         // connects at that moment.
         runtime::check_open()?;
         open.retain(|client| client.strong_count() > 0);
@@ -102,12 +100,12 @@ impl Clients {
         draining.retain(|client| !client.is_settled());
     }
 
-    pub(crate) async fn close_all(&self, limit: Duration) {
-        let open = std::mem::take(&mut *self.open.lock().unwrap_or_else(PoisonError::into_inner));
-        let open: Vec<_> = open.iter().filter_map(Weak::upgrade).collect();
-        let draining = self.draining.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let all = open.iter().map(|client| &client.client).chain(&draining);
-        let closing = join_all(all.map(Client::close));
-        let _ = tokio::time::timeout(limit, closing).await;
+    /// Returns the clients that the exit must close, including the closed ones with held leases.
+    pub(crate) fn all(&self) -> Vec<Client> {
+        let open = self.open.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let mut all: Vec<_> =
+            open.iter().filter_map(|it| Some(it.upgrade()?.client.clone())).collect();
+        all.extend_from_slice(&self.draining.lock().unwrap_or_else(PoisonError::into_inner));
+        all
     }
 }

@@ -1,11 +1,11 @@
-//! Releases all leases at the exit of the process, for hosts that can't run code after everything
-//! else.
+//! Runs the steps of the [`runtime`]'s exit in the exit handlers of the C library.
 //!
-//! A JVM runs all its shutdown hooks at once, and another hook may still want to unlock. The C
-//! library's exit handlers run after the hooks. They run after a return from `main`, a call of
-//! `exit` or a signal that the JVM handles.
+//! Those handlers run after the host's own exit functions, such as a JVM's shutdown hooks, which
+//! may still be working under a lock. They run after a return from `main`, a call of `exit` or a
+//! signal that the host handles.
 
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 use crate::{panic, runtime, signals};
 
@@ -15,26 +15,48 @@ use crate::{panic, runtime, signals};
 /// A library that calls this must never be unloaded (link it with `-z nodelete`). On Windows,
 /// this function sees to that.
 pub fn release_at_exit() {
+    register(close_all);
+}
+
+/// Makes the exit of the process call `handler`, unless a handler is registered already.
+pub fn register(handler: extern "C" fn()) {
     // A `Once` could block a forked child forever, if another thread was inside it during the fork.
     // Registering the handler twice would do no harm.
     static IS_REGISTERED: AtomicBool = AtomicBool::new(false);
     if !IS_REGISTERED.swap(true, Ordering::AcqRel) {
-        super::system::at_exit(at_exit);
+        super::system::at_exit(handler);
     }
 }
 
-extern "C" fn at_exit() {
+/// Calls [`runtime::begin_exit`], as an exit handler.
+pub extern "C" fn begin_exit() {
+    run_step(runtime::begin_exit);
+}
+
+/// Calls [`runtime::close_all`], as an exit handler.
+pub extern "C" fn close_all() {
+    if runtime::Runtime::existing().is_some() && runtime::check_open().is_ok() {
+        run_step(runtime::close_all);
+    }
+}
+
+fn run_step(step: fn()) {
     // At this point, a panic can't be reported to a caller. Its text doesn't belong in the host's
     // standard error either.
     panic::log_panics();
     let _ = panic::catch(|| {
         // The runtime needs thread-locals, and this thread has none left. So a new thread does the
         // work.
-        let close = || {
+        let thread = std::thread::Builder::new().spawn(move || {
             signals::block();
-            runtime::close_all();
-        };
-        if let Ok(thread) = std::thread::Builder::new().spawn(close) {
+            step();
+        });
+        // The step may never end if another exit handler has torn down the TLS library.
+        let deadline = Instant::now() + 2 * runtime::CLOSE_TIMEOUT;
+        while thread.as_ref().is_ok_and(|it| !it.is_finished()) && Instant::now() < deadline {
+            std::thread::sleep(Duration::from_micros(200));
+        }
+        if let Some(thread) = thread.ok().filter(|thread| thread.is_finished()) {
             let _ = thread.join();
         }
         Ok(())

@@ -43,7 +43,7 @@ fn enqueue(severity: Severity, message: String) {
 }
 
 /// Waits up to `limit` for a [`Handler`] that still runs after
-/// [`close_all`](crate::runtime::close_all). A second call returns at once.
+/// [`begin_exit`](crate::runtime::begin_exit). A second call returns at once.
 pub fn finish(limit: Duration) {
     let thread_exit =
         Runtime::existing().and_then(|runtime| runtime.log.queue().thread_exit.take());

@@ -25,6 +25,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::handles::HandleTarget;
 use crate::model::ToModel;
+use crate::runtime::is_exiting;
 use crate::{OpenClient, Runtime, panic};
 
 /// The result of an operation. The binding turns it into an object of the host, on a thread where
@@ -115,13 +116,23 @@ impl OpenClient {
         self.core().stats()
     }
 
-    /// Releases all leases, ends all waits and closes the connections. It never fails.
-    pub fn close(self: &Arc<Self>) -> impl Future<Output = Result<()>> + Send + use<> {
+    /// Ends all waits, and closes the connections after the last lease. With `force`, it releases
+    /// all leases, and their holders see a loss. It never fails.
+    pub fn close(self: &Arc<Self>, force: bool) -> impl Future<Output = Result<()>> + Send + use<> {
         let client = self.clone();
         async move {
-            client.core().close().await;
+            if force {
+                client.core().force_close().await
+            } else {
+                client.core().close().await
+            }
             Ok(())
         }
+    }
+
+    /// Forces the close without a warning, because the process or the worker of its holders ends.
+    pub async fn close_at_exit(&self) {
+        self.core().close_at_exit().await;
     }
 
     /// Returns true if the client was closed.
@@ -254,7 +265,7 @@ impl Lease {
     /// under the lock may still be running. Returns false when the process is exiting.
     pub fn keep(&self) -> bool {
         let lease = self.clone().delivered();
-        start(async move { Ok(lease.ended().await) }, |_| ()).is_ok()
+        start(async move { Ok(lease.ended().await) }, |_| ()).is_ok() && !is_exiting()
     }
 }
 
@@ -275,10 +286,7 @@ pub async fn wait_for_loss(watch: LeaseWatcher, limit: Option<Duration>) -> Resu
 /// The errors of the work; `Closed` when the process is exiting.
 pub fn wait<T: Send>(work: impl Future<Output = Result<T>> + Send) -> Result<T> {
     match Runtime::current() {
-        Ok(runtime) => {
-            let _call = runtime.enter();
-            block_on(runtime, work)
-        }
+        Ok(runtime) => block_on(runtime, work),
         Err(closed) => poll_once(work, closed),
     }
 }

@@ -1,8 +1,10 @@
 //! The state that the bindings of one process share: open clients, calls in progress, the host's
 //! callbacks and the log.
 //!
-//! A process can end while calls are in progress and the host's interpreter is shutting down. So
-//! [`close_all`] ends all work and rejects new work. A forked child gets its own runtime.
+//! A process can end while calls are in progress, so its exit has two steps. [`begin_exit`] stops
+//! calling the host, which is about to tear itself down. Locks still work then, because other
+//! threads and exit functions may still be running under them. [`close_all`] comes last, releases
+//! all leases and rejects new work. A forked child gets its own runtime.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -11,8 +13,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use fencelock::engine::{Engine, EventLoop, PerProcess, process_id};
-use fencelock::{Error, ErrorKind, Result};
+use fencelock::{Client, Error, ErrorKind, Result};
+use futures_util::future::join_all;
 use tokio::runtime::Builder;
+use tokio::sync::Notify;
+use tokio::time::timeout;
 
 use crate::clients::Clients;
 use crate::log::WarningQueue;
@@ -22,15 +27,18 @@ use crate::signals::{self, SavedMask};
 /// The number of the host's callbacks that may block at the same time. Further ones wait.
 const MAX_CALLBACK_THREADS: usize = 10_000;
 
-/// The longest time that [`close_all`] takes, even if the servers don't reply.
+/// The longest time that each step of the exit takes, even if the servers don't reply.
 pub const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 static RUNTIME: PerProcess<Runtime> = PerProcess::new();
 
-/// The id of the process in which [`close_all`] was called, or 0.
-static CLOSING_PID: AtomicU32 = AtomicU32::new(0);
+/// The id of the process whose exit has begun, or 0.
+static EXITING_PID: AtomicU32 = AtomicU32::new(0);
 
-/// The id of the process in which [`close_all`] has returned, or 0.
+/// The id of the process whose host must no longer be called, or 0.
+static TORN_DOWN_PID: AtomicU32 = AtomicU32::new(0);
+
+/// The id of the process in which [`close_all`] was called, or 0.
 static CLOSED_PID: AtomicU32 = AtomicU32::new(0);
 
 /// The runtime of this process.
@@ -40,6 +48,7 @@ pub struct Runtime {
     /// threads, and needs them for DNS lookups.
     callback_pool: tokio::runtime::Runtime,
     active_calls: AtomicUsize,
+    exit_begun: Notify,
     pub(crate) clients: Clients,
     pub(crate) log: WarningQueue,
 }
@@ -81,6 +90,7 @@ impl Runtime {
             engine,
             callback_pool,
             active_calls: AtomicUsize::new(0),
+            exit_begun: Notify::new(),
             clients: Clients::default(),
             log: WarningQueue::default(),
         })
@@ -115,7 +125,7 @@ impl Runtime {
 
     /// Runs a function of the host once. The function may block and may call fencelock, so it gets
     /// a separate thread. If no thread can be started, it runs on the caller's thread. After
-    /// [`close_all`] has returned, it never starts.
+    /// [`begin_exit`] has returned, it never starts.
     pub fn call_host(&self, work: impl FnOnce() + Send + 'static) {
         let slot = Arc::new(Mutex::new(Some(work)));
         let shared_slot = slot.clone();
@@ -128,15 +138,30 @@ impl Runtime {
         }
     }
 
-    /// Counts a blocking call while the guard lives. [`close_all`] waits for these calls, so that
-    /// their threads return to the host's code before the host shuts down.
+    /// Runs work until the exit of the process begins.
+    ///
+    /// # Errors
+    ///
+    /// `Closed` if the exit begins first.
+    pub async fn until_exit<T>(&self, work: impl Future<Output = T>) -> Result<T> {
+        let exit_begun = self.exit_begun.notified();
+        check_not_exiting()?;
+        tokio::select! {
+            biased;
+            result = work => Ok(result),
+            () = exit_begun => Err(exiting_error()),
+        }
+    }
+
+    /// Counts a call whose callback is still due, while the guard lives. The exit waits for these
+    /// calls, so that their callbacks run before the host shuts down.
     pub fn enter(&self) -> CallGuard<'_> {
         self.active_calls.fetch_add(1, Ordering::AcqRel);
         CallGuard(self)
     }
 }
 
-/// A blocking call in progress; see [`Runtime::enter`].
+/// A call in progress; see [`Runtime::enter`].
 pub struct CallGuard<'a>(&'a Runtime);
 
 impl Drop for CallGuard<'_> {
@@ -154,43 +179,65 @@ fn take_and_run(work: &Mutex<Option<impl FnOnce()>>) {
     }
 }
 
-/// Returns false once [`close_all`] has returned, because the host then destroys its own state.
+/// Returns false once [`begin_exit`] has returned, because the host then destroys its own state.
 pub(crate) fn may_call_host() -> bool {
-    CLOSED_PID.load(Ordering::Acquire) != process_id()
+    TORN_DOWN_PID.load(Ordering::Acquire) != process_id()
+}
+
+/// Returns true from the start of [`begin_exit`] or [`close_all`] on.
+pub fn is_exiting() -> bool {
+    EXITING_PID.load(Ordering::Acquire) == process_id()
+}
+
+/// Returns an error once the exit has begun.
+pub fn check_not_exiting() -> Result<()> {
+    if is_exiting() { Err(exiting_error()) } else { Ok(()) }
 }
 
 /// Returns an error after [`close_all`].
 pub fn check_open() -> Result<()> {
-    if CLOSING_PID.load(Ordering::Acquire) == process_id() {
-        return Err(Error::new(
-            ErrorKind::Closed,
-            "the process is exiting; new calls are rejected",
-        ));
-    }
-    Ok(())
+    if CLOSED_PID.load(Ordering::Acquire) == process_id() { Err(exiting_error()) } else { Ok(()) }
 }
 
-/// Closes all clients of this process, writes out the log and rejects new work. That releases all
-/// leases and ends all waits. Call this at the exit of the process. It returns within
-/// [`CLOSE_TIMEOUT`].
+fn exiting_error() -> Error {
+    Error::new(ErrorKind::Closed, "the process is exiting; new calls are rejected")
+}
+
+/// Writes out the log and stops calling the host, but leaves the locks alone. Call this before the
+/// host tears itself down. It returns within [`CLOSE_TIMEOUT`].
+pub fn begin_exit() {
+    exit_with(Client::log_losses);
+}
+
+/// Does the same as [`begin_exit`], and also releases all leases, ends all waits and rejects new
+/// work. Call this as late in the exit as the host allows. It returns within [`CLOSE_TIMEOUT`].
 pub fn close_all() {
-    let deadline = Instant::now() + CLOSE_TIMEOUT;
-    CLOSING_PID.store(process_id(), Ordering::Release);
-    let Some(runtime) = Runtime::existing() else { return };
-    runtime.block_on(runtime.clients.close_all(CLOSE_TIMEOUT));
-    // Some threads can't be woken, such as one that connects to a silent server. So this wait is
-    // short.
-    while runtime.active_calls.load(Ordering::Acquire) > 0 && Instant::now() < deadline {
-        std::thread::sleep(Duration::from_millis(1));
-    }
-    runtime.log.close(deadline.saturating_duration_since(Instant::now()));
     CLOSED_PID.store(process_id(), Ordering::Release);
+    exit_with(Client::close_at_exit);
 }
 
-/// Accepts work again after [`close_all`], for hosts that restart in the same process.
+fn exit_with(step: impl AsyncFn(&Client)) {
+    let deadline = Instant::now() + CLOSE_TIMEOUT;
+    EXITING_PID.store(process_id(), Ordering::Release);
+    let Some(runtime) = Runtime::existing() else { return };
+    runtime.exit_begun.notify_waiters();
+    let clients = runtime.clients.all();
+    let steps = join_all(clients.iter().map(|client| step(client)));
+    let _ = runtime.block_on(async { timeout(CLOSE_TIMEOUT, steps).await });
+    if may_call_host() {
+        while runtime.active_calls.load(Ordering::Acquire) > 0 && Instant::now() < deadline {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        runtime.log.close(deadline.saturating_duration_since(Instant::now()));
+        TORN_DOWN_PID.store(process_id(), Ordering::Release);
+    }
+}
+
+/// Accepts work again after the exit, for hosts that restart in the same process.
 pub fn reopen() {
     CLOSED_PID.store(0, Ordering::Release);
-    if CLOSING_PID.swap(0, Ordering::AcqRel) == process_id()
+    TORN_DOWN_PID.store(0, Ordering::Release);
+    if EXITING_PID.swap(0, Ordering::AcqRel) == process_id()
         && let Some(runtime) = Runtime::existing()
     {
         runtime.log.reopen();
