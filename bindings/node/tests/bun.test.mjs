@@ -14,7 +14,7 @@ class BunProgram extends Program {
 function inBun(title, run) {
   onEach(['file', 'redis'], `bun: ${title}`, { skip: SLOW }, async (t, url, name) => {
     const client = await connect(url)
-    t.after(() => client.close())
+    t.after(() => client.close({ force: true }))
     const prelude = `
 const client = await fencelock.connect(${JSON.stringify(url)})
 const lock = client.lock('${name}', { ttl: 600_000 })

@@ -21,7 +21,7 @@ const { connect, LockLostError, LockTimeoutError, ClosedError, UnavailableError 
 
 async function clients(t, url) {
   const both = await Promise.all([connect(url), connect(url)])
-  t.after(() => Promise.all(both.map((client) => client.close())))
+  t.after(() => Promise.all(both.map((client) => client.close({ force: true }))))
   return both
 }
 
@@ -177,7 +177,7 @@ onEach(BACKENDS, 'inspect and list show the holder and who waits', async (t, url
 
 onEach(
   BACKENDS,
-  'g7 close during 20 concurrent calls ends them all',
+  'g7 a forced close during 20 concurrent calls ends them all',
   { skip: SLOW },
   async (t, url, name) => {
     const client = await connect(url)
@@ -190,15 +190,15 @@ onEach(
     })
     const ended = Promise.allSettled(calls)
     const started = performance.now()
-    await Promise.all([client.close(), client.close()])
+    await Promise.all([client.close(), client.close({ force: true })])
     assert.ok(performance.now() - started < 5000)
     for (const { status, reason } of await ended) {
       assert.ok(status === 'fulfilled' || reason instanceof ClosedError, reason)
     }
-    assert.ok(client.closed && !lease.held && !lease.lost)
+    assert.ok(client.closed && lease.lost && lease.signal.aborted)
     await assert.rejects(client.lock(name).acquire(), ClosedError)
     await assert.rejects(client.inspect(name), ClosedError)
-    await lease.release() // closing the client has released it
+    await assert.rejects(lease.release(), fencelock.LockLostError)
     await waitUntil(async () => (await other.inspect(name)).state === 'free')
     await emptyQueue(other, name)
   },
@@ -258,7 +258,7 @@ test('g7 a second close waits for the first', { skip: SLOW }, async (t) => {
   const { url } = await ownRedis(t)
   const [client, other] = [await connect(url), await connect(url)]
   for (let number = 0; number < 50; number += 1) await client.lock(`a${number}`).acquire()
-  const first = client.close()
+  const first = client.close({ force: true })
   await client.close()
   assert.deepEqual(await other.list(), [])
   await first

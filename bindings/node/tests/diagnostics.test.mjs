@@ -11,7 +11,7 @@ import { SLOW, test, waitUntil as until } from './support.mjs'
 
 async function open(t) {
   const client = await connect('memory:')
-  t.after(() => client.close())
+  t.after(() => client.close({ force: true }))
   return client
 }
 

@@ -132,9 +132,9 @@ const require = createRequire(import.meta.url)
 for (const file of Object.keys(require.cache)) if (file.endsWith('.js')) delete require.cache[file]
 const started = []
 createHook({ init: (_, type) => started.push(type) }).enable()
-require(process.argv[1])
 const listeners = process.listenerCount('exit')
-console.log(JSON.stringify([...started]), listeners)
+require(process.argv[1])
+console.log(JSON.stringify(started), process.listenerCount('exit') - listeners)
 `
   const program = new Program(t, code, fileURLToPath(new URL('../lib/index.js', import.meta.url)))
   assert.equal(await program.line(), '[] 0')

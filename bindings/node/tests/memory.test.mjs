@@ -83,5 +83,5 @@ test('g7 a lease that is collected as garbage stays held, and a warning names it
   await sleep(4000)
   assert.equal((await client.inspect(name)).state, 'held')
   assert.ok(!signal.aborted)
-  await client.close()
+  await client.close({ force: true })
 })

@@ -118,7 +118,7 @@ const SCENARIOS = {
 /** The tokens of `memory:` are microseconds, so the fence rows of earlier scenarios are lower. */
 async function prepare(t, shop) {
   const client = await connect(`memory:${randomUUID()}`)
-  t.after(() => client.close())
+  t.after(() => client.close({ force: true }))
   await shop.restock()
   return { shop, client }
 }

@@ -1,10 +1,12 @@
 //! One operation of the core that has not begun. Python either waits for it on a thread, or starts
 //! it and gets the result in an event loop.
 
+use std::cell::Cell;
 use std::future::Future;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use fencelock::engine::process_id;
 use fencelock::{Error, ErrorKind, Result};
 use fencelock_shared::operation::{self, BoxedOperation, TaskHandle};
 use fencelock_shared::{CancelToken, Output, Runtime, log, runtime};
@@ -63,6 +65,18 @@ impl Call {
         let work = self.work.lock().unwrap_or_else(PoisonError::into_inner).take();
         work.ok_or_else(|| Error::new(ErrorKind::Internal, "a call can be made only once"))
     }
+
+    /// Waits for the call. Once the exit has begun, an acquire gives up after a moment, because an
+    /// exit function may need a mutex that this thread holds. Other calls continue.
+    fn wait_without_signals(&self, runtime: &Runtime, work: &mut BoxedOperation) -> Result<Output> {
+        runtime
+            .block_on_with_timeout(SIGNAL_POLL_INTERVAL, work.as_mut())
+            .or_else(|| runtime.block_on(runtime.until_exit(work.as_mut())).ok())
+            .unwrap_or_else(|| {
+                self.interrupt.cancel();
+                runtime.block_on(work)
+            })
+    }
 }
 
 #[pymethods]
@@ -74,20 +88,14 @@ impl Call {
             Ok(runtime) => runtime,
             Err(closed) => return finish(py, operation::poll_once(work, closed)),
         };
-        let mut outcome =
-            py.detach(|| runtime.block_on_with_timeout(SIGNAL_POLL_INTERVAL, work.as_mut()));
-        if outcome.is_none() && !is_main_thread(py)? {
-            outcome = Some(py.detach(|| {
-                runtime.block_on(runtime.until_exit(&mut work)).unwrap_or_else(|_| {
-                    // An acquire gives up, because an exit function may need a mutex that this
-                    // thread holds. Other work continues.
-                    self.interrupt.cancel();
-                    runtime.block_on(&mut work)
-                })
-            }));
+        if !is_main_thread(py)? {
+            // The thread must not take the GIL before the call has ended. An exiting interpreter
+            // would stop it there, and its waiter could no longer leave the queue.
+            return finish(py, py.detach(|| self.wait_without_signals(runtime, &mut work)));
         }
         loop {
-            if let Some(outcome) = outcome {
+            let slice = || runtime.block_on_with_timeout(SIGNAL_POLL_INTERVAL, work.as_mut());
+            if let Some(outcome) = py.detach(slice) {
                 return finish(py, outcome);
             }
             if let Err(interrupt) = py.check_signals() {
@@ -99,8 +107,6 @@ impl Call {
                 }));
                 return Err(interrupt.into());
             }
-            outcome =
-                py.detach(|| runtime.block_on_with_timeout(SIGNAL_POLL_INTERVAL, work.as_mut()));
         }
     }
 
@@ -148,7 +154,12 @@ pub(crate) fn unless_exiting(py: Python<'_>, error: Error) -> PyResult<Error> {
 /// Returns true on the main thread. Only that thread runs signal handlers, so other threads needn't
 /// wake up to check for signals.
 fn is_main_thread(py: Python<'_>) -> PyResult<bool> {
-    interpreter::call(py, "is_main_thread", ())?.is_truthy()
+    // The cache names its process, because the thread that forks is the child's main thread.
+    thread_local!(static CACHE: Cell<(u32, bool)> = const { Cell::new((0, false)) });
+    if CACHE.get().0 != process_id() {
+        CACHE.set((process_id(), interpreter::call(py, "is_main_thread", ())?.is_truthy()?));
+    }
+    Ok(CACHE.get().1)
 }
 
 /// Returns a value and an exception for `Completions::drain`. One of them is `None`.

@@ -374,7 +374,7 @@ def test_g7_a_close_that_is_cancelled_before_its_first_step_continues(
     async def main() -> None:
         client = await fencelock.connect_async(url)
         lease = await client.lock(name).acquire_async()
-        closing = asyncio.create_task(client.close_async())
+        closing = asyncio.create_task(client.close_async(force=True))
         closing.cancel()
         await asyncio.wait([closing])
         await until(lambda: client.closed and other.inspect(name).state == "free")

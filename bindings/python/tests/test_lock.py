@@ -231,9 +231,11 @@ def test_a_lease_may_be_released_by_another_thread(client: Client, name: str) ->
 
 
 @pytest.mark.parametrize("url", SLOW_ON_SERVERS, indirect=True)
-def test_closing_a_client_releases_and_ends_waits(url: str, other: Client, name: str) -> None:
+def test_g13_closing_a_client_ends_waits_and_keeps_held_locks(
+    url: str, other: Client, name: str
+) -> None:
     client = fencelock.connect(url)
-    lease = client.lock(name).acquire()
+    lease = client.rlock(name).acquire()
     with ThreadPoolExecutor(1) as pool:
         wait = pool.submit(client.lock(name).acquire)
         wait_until(lambda: client.inspect(name).queue)
@@ -242,7 +244,8 @@ def test_closing_a_client_releases_and_ends_waits(url: str, other: Client, name:
             wait.result(HANG_TIMEOUT)
     assert client.closed
     client.close()
-    assert not lease.held
+    with client.rlock(name):
+        assert other.lock(name).try_acquire() is None
     lease.release()
     with pytest.raises(fencelock.Closed):
         client.lock(name).acquire()

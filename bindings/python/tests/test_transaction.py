@@ -126,6 +126,18 @@ def test_nothing_is_raised_after_the_commit(name: str, store: Store, db: Any) ->
     assert store.run(STOCK) == 99
 
 
+def test_g13_the_fence_works_after_a_close(name: str, store: Store, db: Any) -> None:
+    client = fencelock.connect("memory:")
+    lock = client.lock(name)
+    with lock as lease:
+        with lease.transaction(db):
+            client.close()
+            db.execute(SELL)
+        with lease.transaction(db):
+            db.execute(SELL)
+    assert store.run(STOCK) == 98
+
+
 def test_one_decorator_serves_many_threads(
     client: Client, name: str, store: Store, pool: Any
 ) -> None:

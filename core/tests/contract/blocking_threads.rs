@@ -104,7 +104,7 @@ fn g4_a_blocked_thread_wakes_up_for_its_turn_its_time_limit_and_a_closed_client_
     holder.release().unwrap();
     let holder = waiting.join().unwrap().unwrap();
     let waiting = spawn_waiter();
-    client.close();
+    client.force_close();
     assert_eq!(waiting.join().unwrap().unwrap_err().kind().code(), "CLOSED");
     assert!(!holder.is_held());
 }
