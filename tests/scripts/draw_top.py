@@ -69,10 +69,9 @@ def hold(lock: fencelock.Lock) -> None:
 
 
 def main() -> None:
-    with (
-        tempfile.TemporaryDirectory() as folder,
-        fencelock.connect(f"file://{folder}/locks") as client,
-    ):
+    with tempfile.TemporaryDirectory() as folder, contextlib.ExitStack() as stack:
+        client = fencelock.connect(f"file://{folder}/locks")
+        stack.callback(client.close, force=True)
         for name, people in SHOP.items():
             for person in people:
                 host, pid, language = person.split()
