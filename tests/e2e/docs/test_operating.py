@@ -53,35 +53,61 @@ def test_every_error_has_a_line() -> None:
 
 HOLD = {
     "python": """
-import fencelock, time
-with fencelock.connect(URL) as client, client.lock(NAME):
-    print("held", flush=True)
+import fencelock, select, sys
+client = fencelock.connect(URL)
+HANDLER
+try:
     while True:
-        time.sleep(0.1)  # a signal that comes just before it is heard at its end
+        with client.lock(NAME, ttl=600):
+            print("held", flush=True)
+            # Python handles a signal that comes just before a call only at the end of that call.
+            while not select.select([sys.stdin], [], [], 0.1)[0]:
+                pass
+except fencelock.Closed:
+    pass
 """,
     "js": """
-import { connect } from 'fencelock'
+import { once } from 'node:events'
+import { ClosedError, connect } from 'fencelock'
 const client = await connect(URL)
-await client.lock(NAME).using(async () => {
-  console.log('held')
-  await new Promise((resolve) => setTimeout(resolve, 60_000))
-})
+HANDLER
+try {
+  for (;;) {
+    await client.lock(NAME, { ttl: 600_000 }).using(async () => {
+      console.log('held')
+      await once(process.stdin.resume(), 'end')
+    })
+  }
+} catch (error) {
+  if (!(error instanceof ClosedError)) throw error
+}
 """,
 }
 START = {"python": [sys.executable, "-c"], "js": ["node", "--input-type=module", "-e"]}
+CLOSE = "client.close()"
+EXIT = {"python": "sys.exit(143)", "js": "process.exit(143)"}
 
 
+@pytest.mark.parametrize("is_cut_off", [False, True])
 @pytest.mark.parametrize("language", HOLD)
-def test_the_handler_of_term_releases(language: str) -> None:
+def test_g13_the_handler_of_term_releases_after_the_work(language: str, is_cut_off: bool) -> None:
     url, name = programs.server("redis"), f"operating-{uuid.uuid4()}"
+    handler = pages.code("core/docs/deploy.md", language)
+    handler = handler.replace(CLOSE, EXIT[language]) if is_cut_off else handler
     code = HOLD[language].replace("URL", repr(url)).replace("NAME", repr(name))
     # Node finds the package by its path in this repository.
     code = code.replace("'fencelock'", repr(str(pages.ROOT / "bindings/node/index.mjs")))
-    code = pages.code("core/docs/deploy.md", language) + code
-    command = [*START[language], code]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, cwd=pages.ROOT) as holder:
-        assert holder.stdout is not None and holder.stdout.readline() == "held\n"
+    command, pipe = [*START[language], code.replace("HANDLER", handler)], subprocess.PIPE
+    with (
+        fencelock.connect(url) as client,
+        subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=pipe, text=True) as holder,
+    ):
+        assert holder.stdin and holder.stdout and holder.stderr
+        assert holder.stdout.readline() == "held\n"
         holder.send_signal(signal.SIGTERM)
-        assert holder.wait(timeout=20) == 143
-    with fencelock.connect(url) as client:
+        if not is_cut_off:
+            assert "closed while it holds locks" in holder.stderr.readline()
+            assert client.inspect(name).state == "held"
+            holder.stdin.close()
+        assert holder.wait(timeout=20) == (143 if is_cut_off else 0)
         assert client.inspect(name).state == "free"

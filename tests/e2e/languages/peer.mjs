@@ -5,16 +5,18 @@ import { text } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { connect } from '../../../bindings/node/index.mjs'
 
-const [url, name, rounds, file, limit] = process.argv.slice(2)
+const [url, name, rounds, file, limit, ttl, work] = process.argv.slice(2)
 const client = await connect(url)
-const lock = client.lock(name, limit === '0' ? { shared: true } : { limit: Number(limit) })
+process.once('SIGTERM', () => client.close())
+const holders = limit === '0' ? { shared: true } : { limit: Number(limit) }
+const lock = client.lock(name, { ...holders, ttl: Number(ttl) })
 console.log('ready')
 await text(process.stdin)
 for (let round = 0; round < Number(rounds); round++) {
   await lock.using(async (lease) => {
     await appendFile(file, `node ${lease.token}\n`)
-    await sleep(1)
-    await appendFile(file, 'node end\n')
+    await sleep(Number(work))
+    await appendFile(file, `node ${client.closed ? 'closed' : 'end'}\n`)
   })
 }
 await client.close()

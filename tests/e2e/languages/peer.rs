@@ -11,23 +11,31 @@ use fencelock::blocking::Client;
 
 fn main() -> Result<()> {
     let arguments: Vec<String> = env::args().skip(1).collect();
-    ensure!(arguments.len() == 5, "usage: peer URL NAME ROUNDS FILE LIMIT");
+    ensure!(arguments.len() == 7, "usage: peer URL NAME ROUNDS FILE LIMIT TTL_MS WORK_MS");
     let (url, name, rounds) = (&arguments[0], &arguments[1], arguments[2].parse::<u32>()?);
     let mut file = OpenOptions::new().append(true).open(&arguments[3])?;
     let options = match arguments[4].parse()? {
         0 => LockOptions::new().shared(),
         limit => LockOptions::new().limit(limit),
     };
+    let ttl = Duration::from_millis(arguments[5].parse()?);
+    let work = Duration::from_millis(arguments[6].parse()?);
 
     let client = Client::connect(url)?;
-    let lock = client.lock_with(name, options)?;
+    #[cfg(unix)]
+    {
+        let mut signals = signal_hook::iterator::Signals::new([signal_hook::consts::SIGTERM])?;
+        let client = client.clone();
+        thread::spawn(move || signals.forever().for_each(|_| client.close()));
+    }
+    let lock = client.lock_with(name, options.ttl(ttl))?;
     println!("ready");
     io::stdin().read_to_end(&mut Vec::new())?;
     for _ in 0..rounds {
         let lease = lock.acquire()?;
         file.write_all(format!("rust {}\n", lease.token()).as_bytes())?;
-        thread::sleep(Duration::from_millis(1));
-        file.write_all(b"rust end\n")?;
+        thread::sleep(work);
+        file.write_all(if client.is_closed() { b"rust closed\n" } else { b"rust end\n" })?;
         lease.release()?;
     }
     client.close();

@@ -1,17 +1,21 @@
 """One process of each language contends for one name.
 
-A program is called with URL NAME ROUNDS FILE LIMIT, where 0 is a reader. It prints "ready" and
-waits for the end of its input. Then it writes into the file when it gets and releases the lock.
+A program is called with URL NAME ROUNDS FILE LIMIT TTL_MS WORK_MS, where a limit of 0 is a reader.
+It prints "ready" and waits for the end of its input. Then it writes into the file when its work
+under the lock begins and ends. At TERM it closes its client, and its work then ends with "closed".
 """
 
 import os
 import subprocess
 import sys
+import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from itertools import pairwise
 from pathlib import Path
 from urllib.parse import urlsplit
 
+import fencelock
 import pytest
 
 HERE = Path(__file__).parent
@@ -20,6 +24,7 @@ BUILT = Path(os.environ["FENCELOCK_TEST_BUILT"])
 INSTALLED = ROOT / "target" / "test-install"
 JAR = ROOT / "bindings/java/fencelock/target/fencelock-0.1.0.jar"
 ROUNDS = 200
+TTL_MS = 4000
 # 1,000 turns take seconds. The limit is for a busy machine.
 LIMIT = 240
 
@@ -36,7 +41,7 @@ def programs(tmp_path_factory: pytest.TempPathFactory) -> dict[str, list[str]]:
         text=True,
     ).stdout.split()
     built = [str(folder / "peer"), f"-Wl,-rpath,{INSTALLED / 'lib'}"]
-    warnings = ["-std=c11", "-Wall", "-Wextra", "-Werror"]
+    warnings = ["-std=c11", "-Wall", "-Wextra", "-Werror", "-pthread"]
     subprocess.run(["cc", *warnings, HERE / "peer.c", *flags, "-o", *built], check=True)
     subprocess.run(["javac", "-cp", JAR, "-d", folder, HERE / "Peer.java"], check=True)
     return {
@@ -79,7 +84,7 @@ def contend(
     file.touch()
     peers = {
         language: subprocess.Popen(
-            [*program, url, name, str(ROUNDS), str(file), str(limits[language])],
+            [*program, url, name, str(ROUNDS), str(file), str(limits[language]), "30000", "1"],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
@@ -144,3 +149,47 @@ def test_g1_readers_writers_and_semaphores_of_five_languages(
     limits = {"rust": 1, "python": 2, "node": 0, "java": 3, "c": 0}
     events = contend(programs, url, limits, tmp_path / "turns")
     assert most_at_once(events, limits) >= 2, "nobody shared the lock"
+
+
+def deploy(program: list[str], url: str, file: Path) -> tuple[list[str], float, str]:
+    """Sends TERM to a program whose work lasts three ttls, while a rival waits.
+
+    Returns the file's words when the rival enters, the rival's delay in seconds, and the warnings.
+    """
+    file.touch()
+    command = [*program, url, f"deploy/{file}", "1", str(file), "1", str(TTL_MS), str(3 * TTL_MS)]
+    pipe = subprocess.PIPE
+    with (
+        fencelock.connect(url) as client,
+        ThreadPoolExecutor() as pool,
+        subprocess.Popen(
+            command, stdin=subprocess.DEVNULL, stdout=pipe, stderr=pipe, text=True
+        ) as peer,
+    ):
+        rival = client.lock(f"deploy/{file}", timeout=LIMIT)
+        while not file.read_text():
+            assert peer.poll() is None, peer.communicate()
+            time.sleep(0.01)
+        waiting = pool.submit(rival.acquire)
+        while not client.inspect(rival.name).queue and not waiting.done():
+            time.sleep(0.01)
+        peer.terminate()
+        with waiting.result():
+            delay, words = time.time() - file.stat().st_mtime, file.read_text().split()
+        _, errors = peer.communicate(timeout=LIMIT)
+        assert peer.returncode in (0, 143), errors
+        return words, delay, errors
+
+
+def test_g13_a_deploy_costs_no_exclusion(
+    programs: dict[str, list[str]], url: str, tmp_path: Path
+) -> None:
+    with ThreadPoolExecutor(len(programs)) as pool:
+        runs = {it: pool.submit(deploy, programs[it], url, tmp_path / it) for it in programs}
+    for language, run in runs.items():
+        words, delay, errors = run.result()
+        assert words[2:] == [language, "closed"], f"{language}: the rival entered during the work"
+        # A lease that expired instead would have lasted for two thirds of its ttl or more.
+        assert delay < TTL_MS / 2000, language
+        # The programs in Rust and C have no log.
+        assert errors.count("closed while it holds locks") == (language not in ("rust", "c"))
