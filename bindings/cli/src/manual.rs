@@ -30,29 +30,39 @@ const PROCESSES: &[(&str, &str)] = &[
     ),
     (
         "Signals",
-        "TERM, INT and QUIT that are sent to fencelock go to the command and to what it started, \
-         HUP, USR1, USR2, ALRM, WINCH, TSTP and CONT to the command alone. What is ignored when \
-         fencelock starts (nohup) stays ignored. Who signals a whole cgroup, as systemd does, \
-         reaches the command twice.",
+        "TERM, INT, QUIT, TSTP and CONT go to the command and to the processes that it started, \
+         and HUP, USR1, USR2, ALRM and WINCH to the command alone. A signal that is ignored when \
+         fencelock starts (nohup) stays ignored. A signal for a whole cgroup reaches the command \
+         twice, so set KillMode=mixed in systemd.",
     ),
     (
         "With a controlling terminal",
         "the command stays in the process group of fencelock, so that Ctrl-C, Ctrl-Z and reading \
          from the terminal work as without fencelock: the terminal's signals reach both once. A \
+         signal that a process sends to the whole group, as with kill %1, reaches the job twice. A \
          job that is stopped for longer than the ttl loses the lock, and the command gets TERM \
          when it is continued.",
     ),
     (
         "Without one (cron, services, containers)",
-        "the command leads a process group of its own, and what goes to \"what it started\" goes \
-         to that group.",
+        "the command leads a process group of its own, so a signal for fencelock's group reaches \
+         the job once. A helper process (/bin/sh) kills the command's group if fencelock dies.",
     ),
-    ("When the lock is lost", "they get TERM and CONT, and KILL after --grace."),
-    ("When the command ends", "the lock is released, whatever it left in the background."),
     (
-        "When fencelock itself is killed (KILL)",
-        "the system kills the command too (Linux; not one that gains privileges, and not what the \
-         command started). The lock is free at once if it is kept in files, else after the ttl.",
+        "When the lock is lost",
+        "all processes of the job get TERM and CONT, and KILL after --grace.",
+    ),
+    ("When the command ends normally", "the lock is released, and background processes continue."),
+    (
+        "When the command dies of a signal, or ends after TERM, INT, HUP or QUIT",
+        "fencelock keeps the lock until the processes that the command started have ended, and \
+         kills them after --grace. If they weren't signalled yet, they first get the HUP, or TERM.",
+    ),
+    (
+        "When fencelock or its process group is killed (KILL)",
+        "the command and its process group are killed too. On a terminal, a KILL for fencelock \
+         alone only kills the command (Linux; not one that gains privileges). The lock is free at \
+         once if it is kept in files, else after the ttl.",
     ),
     (
         "On Windows",

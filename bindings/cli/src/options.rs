@@ -38,7 +38,11 @@ pub(crate) enum Command {
     /// FENCELOCK_TOKEN. Your database can reject tokens lower than the highest it has seen. It is
     /// then safe even from a command that was stopped and continues after its lock was lost.
     /// fencelock renews the lock while the command runs, and releases it when the command ends.
-    /// Processes that the command left in the background don't keep the lock.
+    /// After a normal end, processes that the command left in the background don't keep the lock.
+    ///
+    /// fencelock forwards TERM, INT, HUP and QUIT, and keeps the lock while the job winds down. It
+    /// waits for the command, and then up to --grace for the processes that the command started.
+    /// It kills the remaining processes before it releases the lock.
     ///
     /// If the lock is lost, the command and all processes that it started get TERM, and KILL after
     /// --grace.
@@ -110,7 +114,7 @@ pub(crate) struct WaitOptions {
     #[arg(short, long, visible_alias = "timeout", value_name = "SECS", value_parser = time::parse, allow_hyphen_values = true)]
     wait: Option<Duration>,
 
-    /// Exit code when -n or -w fails
+    /// Exit code when -n or -w fails. With 0, a skipped retry looks like a success
     #[arg(short = 'E', long, value_name = "CODE", default_value_t = CONFLICT)]
     pub(crate) conflict_exit_code: u8,
 }
@@ -138,7 +142,7 @@ pub(crate) struct Run {
     max_hold: Option<Duration>,
 
     /// Keep the lock taken for at least this long, counted from the start. So a job that all hosts
-    /// start at the same time runs once, even if it is short
+    /// start at the same time runs once, even if it is short or fails
     #[arg(long, value_name = "TIME", value_parser = time::parse, allow_hyphen_values = true)]
     min_hold: Option<Duration>,
 
@@ -154,8 +158,9 @@ pub(crate) struct Run {
     #[arg(long, value_name = "N", conflicts_with_all = ["shared", "exclusive"])]
     limit: Option<u32>,
 
-    /// Time between TERM and KILL for the command when the lock is lost. Meanwhile, another program
-    /// may hold the lock, and only the token protects your data
+    /// Time until KILL, for the processes that outlive a signalled command, and for the whole job
+    /// when the lock is lost. After a loss, another program may hold the lock during this time, and
+    /// only the token protects your data
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = time::parse, allow_hyphen_values = true)]
     pub(crate) grace: Duration,
 

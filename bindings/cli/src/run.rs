@@ -52,7 +52,7 @@ async fn acquire_and_run(
             return Err(error);
         }
     };
-    let status = match watch(&mut child, &lease, &mut signals).await? {
+    let status = match watch(&mut child, &lease, &mut signals, options.grace).await? {
         ChildOutcome::Exited(status) => status,
         ChildOutcome::Lost => {
             let text = format!("lock {:?} is lost; stopping the command", options.name);

@@ -119,6 +119,7 @@ pub(crate) async fn watch(
     child: &mut Child,
     lease: &Lease,
     _: &mut Signals,
+    _: Duration,
 ) -> Result<ChildOutcome, CliError> {
     let status = tokio::select! {
         biased;

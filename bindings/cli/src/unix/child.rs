@@ -1,6 +1,6 @@
 //! The child process that runs the command: spawning, signalling and reaping it.
 
-use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, ExitStatus};
 
 use rustix::fs::{Mode, OFlags, open};
@@ -8,7 +8,9 @@ use rustix::io::Errno;
 use rustix::process::{
     Pid, Signal, WaitOptions, WaitStatus, getpid, getsid, kill_process, kill_process_group, wait,
 };
+use tokio::time::Instant;
 
+use super::guard::Guard;
 use super::signals::ReceivedSignal;
 use super::tree::{Process, ProcessTree, kill_on_parent_death};
 use crate::exit::CliError;
@@ -17,23 +19,35 @@ use crate::run::spawn;
 pub(crate) struct Child {
     id: Pid,
     tree: ProcessTree,
-    /// True if the command leads a process group of its own. With a terminal, such a group would
+    /// Present if the command leads a process group of its own. With a terminal, such a group would
     /// cut the command off from Ctrl-C, from typed input and from its pipeline. So it then stays in
-    /// fencelock's group.
-    leads_a_group: bool,
+    /// fencelock's group, as it does if no guard can start.
+    guard: Option<Guard>,
     status: Option<ExitStatus>,
     is_stopped: bool,
     is_stop_requested: bool,
+    pub(super) signalled: Signalled,
+    /// The start of the grace period. A loss during that period doesn't extend it.
+    pub(super) grace_start: Option<Instant>,
+}
+
+/// The processes that have received a signal which asks them to end.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Signalled {
+    None,
+    /// Only the command gets HUP, because many programs take HUP as a request to reload.
+    Command,
+    All,
 }
 
 impl Child {
     /// Starts the command. Call this function on the main thread, because the system kills the
     /// command when the thread that started it ends.
     pub(crate) fn start(mut command: Command) -> Result<Self, CliError> {
-        let tree = ProcessTree::new();
-        let leads_a_group = !has_terminal();
-        if leads_a_group {
-            command.process_group(0);
+        let mut tree = ProcessTree::new();
+        let guard = if has_terminal() { None } else { Guard::start(&mut command).ok() };
+        if let Some(id) = guard.as_ref().and_then(Guard::id) {
+            tree.exclude(id);
         }
         kill_on_parent_death(&mut command);
         // The handle is not kept: `try_wait` waits for the command and for orphaned descendants.
@@ -42,16 +56,22 @@ impl Child {
         Ok(Child {
             id,
             tree,
-            leads_a_group,
+            guard,
             status: None,
             is_stopped: false,
             is_stop_requested: false,
+            signalled: Signalled::None,
+            grace_start: None,
         })
+    }
+
+    fn leads_a_group(&self) -> bool {
+        self.guard.is_some()
     }
 
     /// Returns true if the sender of this signal has sent it to the command as well.
     pub(super) fn already_received(&self, received: ReceivedSignal) -> bool {
-        if self.leads_a_group {
+        if self.leads_a_group() {
             return false;
         }
         match (received.sender, received.signal) {
@@ -95,14 +115,14 @@ impl Child {
 
     /// Returns true if processes that the command started are still running.
     pub(super) fn has_live_descendants(&self) -> bool {
-        self.group().is_some() || !self.tree.processes().is_empty()
+        self.group().is_some() || !self.tree.is_empty()
     }
 
     /// Returns the command's own process group, while it has members that need a signal. No other
     /// process can get its id during that time.
     fn group(&self) -> Option<Pid> {
         let is_needed = || self.status.is_none() || self.tree.may_miss_members_of(self.id);
-        (self.leads_a_group && is_needed()).then_some(self.id)
+        (self.leads_a_group() && is_needed()).then_some(self.id)
     }
 
     /// Returns the exit status of the command, once it has ended.
@@ -111,8 +131,11 @@ impl Child {
         loop {
             match wait(options) {
                 Ok(Some((id, status))) if id == self.id => self.update_status(status),
-                // An orphaned descendant has ended. `wait` has removed it from the process table.
-                Ok(Some((id, status))) if has_terminated(status) => self.tree.forget(id),
+                // Another child has ended, and `wait` has removed it from the process table.
+                Ok(Some((id, status))) if has_terminated(status) => {
+                    self.tree.forget(id);
+                    self.guard.iter_mut().for_each(|guard| guard.forget(id));
+                }
                 Ok(Some(_)) => {}
                 Ok(None) | Err(Errno::CHILD) => return Ok(self.status),
                 Err(Errno::INTR) => {}
@@ -136,7 +159,7 @@ impl Child {
     /// Returns true once for each requested stop, when the command has stopped as a part of
     /// fencelock's job.
     pub(super) fn take_requested_stop(&mut self) -> bool {
-        let stopped = self.is_stop_requested && self.is_stopped && !self.leads_a_group;
+        let stopped = self.is_stop_requested && self.is_stopped && !self.leads_a_group();
         self.is_stop_requested &= !stopped;
         stopped
     }

@@ -1,26 +1,56 @@
 //! Signals and the command's processes on Linux and macOS.
 
 mod child;
-mod loss;
+mod grace;
+mod guard;
 mod signals;
 mod tree;
 
 use std::os::unix::process::ExitStatusExt;
 use std::process::{ExitCode, ExitStatus};
+use std::time::Duration;
 
 use fencelock::Lease;
 pub(crate) use rustix::process::Signal;
 
 pub(crate) use self::child::Child;
-pub(crate) use self::loss::stop;
+use self::child::Signalled;
+pub(crate) use self::grace::stop;
 pub(crate) use self::signals::Signals;
 use crate::exit::{CliError, Exit};
 use crate::run::ChildOutcome;
 
 const SIGNAL_BASE: u8 = 128;
+/// The signals that ask a job to end.
+const END_REQUESTS: [Signal; 4] = [Signal::TERM, Signal::INT, Signal::HUP, Signal::QUIT];
+
+/// Passes signals on until the job ends or the lock is lost. After a signal, the job also includes
+/// the processes that outlive the command, for up to `grace`.
+pub(crate) async fn watch(
+    child: &mut Child,
+    lease: &Lease,
+    signals: &mut Signals,
+    grace: Duration,
+) -> Result<ChildOutcome, CliError> {
+    let ChildOutcome::Exited(status) = watch_command(child, lease, signals).await? else {
+        return Ok(ChildOutcome::Lost);
+    };
+    // A signal for the whole group or cgroup may have ended the command before fencelock read it.
+    for received in signals.arrived().await {
+        let already_received = child.already_received(received);
+        forward(child, received.signal, already_received)?;
+    }
+    tokio::select! {
+        biased;
+        ended = grace::wind_down(child, status, signals, grace) => {
+            ended.map(|()| ChildOutcome::Exited(status))
+        }
+        () = lease.lost() => Ok(ChildOutcome::Lost),
+    }
+}
 
 /// Passes signals on until the command ends or the lock is lost.
-pub(crate) async fn watch(
+async fn watch_command(
     child: &mut Child,
     lease: &Lease,
     signals: &mut Signals,
@@ -65,8 +95,13 @@ fn forward(
         }
         _ => child.send_signal(signal),
     }
-    if signal == Signal::TSTP {
-        child.request_stop();
+    match signal {
+        Signal::TSTP => child.request_stop(),
+        Signal::HUP if !already_received => {
+            child.signalled = child.signalled.max(Signalled::Command)
+        }
+        _ if END_REQUESTS.contains(&signal) => child.signalled = Signalled::All,
+        _ => {}
     }
     let status = child.try_wait()?;
     // A shell that stops its job waits until every process of the job has stopped.

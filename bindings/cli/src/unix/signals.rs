@@ -3,12 +3,19 @@
 use std::io;
 use std::mem::MaybeUninit;
 use std::thread;
+use std::time::Duration;
 
 use rustix::process::{Signal, getpid, kill_process};
 use signal_hook::iterator::SignalsInfo;
 use signal_hook::iterator::exfiltrator::WithOrigin;
 use signal_hook::low_level::siginfo::{Cause, Origin};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+
+use super::END_REQUESTS;
+
+/// The time in which a repeated request to end counts as one. timeout(1) signals fencelock and then
+/// its group, and many programs skip their cleanup at a second signal.
+const REPEAT_WINDOW: Duration = Duration::from_millis(20);
 
 /// The handled signals, besides CHLD. By default, all but the last three end the process.
 const HANDLED_SIGNALS: [Signal; 10] = [
@@ -25,7 +32,7 @@ const HANDLED_SIGNALS: [Signal; 10] = [
 ];
 
 /// A signal that arrived.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ReceivedSignal {
     pub(crate) signal: Signal,
     /// The process that sent it. `None` if the kernel did, which is mostly for a terminal.
@@ -120,18 +127,21 @@ impl ReceivedSignal {
 ///
 /// The signals are read in the order of their numbers. An INT may arrive just after the INTs were
 /// read, and before a CHLD that is then read first. A second pass finds the INT.
-fn forward_in_order(
-    signals: &mut SignalsInfo<WithOrigin>,
-    mut forward: impl FnMut(ReceivedSignal),
-) {
-    let mut children = Vec::new();
+fn forward_in_order(signals: &mut SignalsInfo<WithOrigin>, forward: impl FnMut(ReceivedSignal)) {
+    let (mut others, mut children) = (Vec::new(), Vec::new());
     let mut batch = signals.wait();
     loop {
         let known = children.len();
         for received in batch.by_ref().filter_map(|origin| ReceivedSignal::from_origin(&origin)) {
             match received.signal {
                 Signal::CHILD => children.push(received),
-                _ => forward(received),
+                signal if !END_REQUESTS.contains(&signal) => others.push(received),
+                _ if others.contains(&received) => {}
+                _ => {
+                    others.push(received);
+                    // The batch also yields the repeats that arrive meanwhile.
+                    thread::sleep(REPEAT_WINDOW);
+                }
             }
         }
         if children.len() == known {
@@ -139,7 +149,7 @@ fn forward_in_order(
         }
         batch = signals.pending();
     }
-    children.into_iter().for_each(forward);
+    others.into_iter().chain(children).for_each(forward);
 }
 
 /// Stops this process until another process continues it, as TSTP does without a handler. The

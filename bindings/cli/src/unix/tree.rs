@@ -21,8 +21,9 @@ mod linux {
 
     /// The command and all processes that it started.
     pub(crate) struct ProcessTree {
-        /// Children from before fencelock's own exec, as in `helper & exec fencelock run …`.
-        earlier_children: Vec<i32>,
+        /// Children that aren't part of the job: the guard, and those from before fencelock's own
+        /// exec, as in `helper & exec fencelock run …`.
+        other_children: Vec<i32>,
         /// True if [`ProcessTree::processes`] finds every descendant.
         is_complete: bool,
     }
@@ -53,21 +54,17 @@ mod linux {
     impl ProcessTree {
         /// Notes the existing children. Call this function before the command starts.
         pub(crate) fn new() -> Self {
-            let children = waitid(
-                WaitId::All,
-                WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT,
-            );
             let own_child = |(id, stat): (i32, ProcStat)| (stat.parent == own_pid()).then_some(id);
-            let earlier_children = match children {
+            let other_children = match has_unreaped_child() {
                 Err(Errno::CHILD) => Vec::new(),
                 _ => all_processes().into_iter().filter_map(own_child).collect(),
             };
             // An orphaned descendant then becomes a child of this process and can still be found.
             // If there are other children, fencelock couldn't tell their descendants from
             // the command's.
-            let adopts = earlier_children.is_empty() && adopt_orphans();
+            let adopts = other_children.is_empty() && adopt_orphans();
             let is_complete = adopts && pidfd_open(getpid(), PidfdFlags::empty()).is_ok();
-            ProcessTree { earlier_children, is_complete }
+            ProcessTree { other_children, is_complete }
         }
 
         /// Returns true if the group has living members that [`ProcessTree::processes`] may not
@@ -86,7 +83,7 @@ mod linux {
             let mut seen = 0;
             while let Some(&parent) = found.get(seen) {
                 let children = all.iter().filter(|(_, stat)| stat.parent == parent);
-                for (id, _) in children.filter(|(id, _)| !self.earlier_children.contains(id)) {
+                for (id, _) in children.filter(|(id, _)| !self.other_children.contains(id)) {
                     found.push(*id);
                     living.extend(Process::open(*id, parent));
                 }
@@ -95,9 +92,20 @@ mod linux {
             living
         }
 
+        /// Returns true if no process is left. A process that starts a child and ends during the
+        /// search can hide that child, but then fencelock has a child to reap.
+        pub(crate) fn is_empty(&self) -> bool {
+            self.processes().is_empty() && has_unreaped_child() != Ok(true)
+        }
+
+        /// Excludes a child of fencelock from the job.
+        pub(crate) fn exclude(&mut self, id: Pid) {
+            self.other_children.push(id.as_raw_nonzero().get());
+        }
+
         /// Forgets a child that has ended, because another process may get its pid.
         pub(crate) fn forget(&mut self, id: Pid) {
-            self.earlier_children.retain(|other| *other != id.as_raw_nonzero().get());
+            self.other_children.retain(|other| *other != id.as_raw_nonzero().get());
         }
     }
 
@@ -128,9 +136,15 @@ mod linux {
     fn adopt_orphans() -> bool {
         let Err(error) = set_child_subreaper(Some(getpid())) else { return true };
         report(&format!(
-            "this system can't track orphaned processes, so they may outlive a lost lock: {error}"
+            "this system can't track orphaned processes, so they may outlive the lock: {error}"
         ));
         false
+    }
+
+    /// Returns true if a child has ended and wasn't reaped yet. Fails if there are no children.
+    fn has_unreaped_child() -> Result<bool, Errno> {
+        let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+        Ok(waitid(WaitId::All, options)?.is_some())
     }
 
     fn own_pid() -> i32 {
@@ -201,6 +215,12 @@ mod fallback {
         pub(crate) fn processes(&self) -> Vec<Process> {
             Vec::new()
         }
+
+        pub(crate) fn is_empty(&self) -> bool {
+            true
+        }
+
+        pub(crate) fn exclude(&mut self, _: Pid) {}
 
         pub(crate) fn forget(&mut self, _: Pid) {}
     }

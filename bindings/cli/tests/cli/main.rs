@@ -14,6 +14,7 @@ mod other_tools;
 mod readme;
 #[cfg(target_os = "linux")]
 mod sandbox;
+mod shutdown;
 mod signals;
 mod terminal;
 mod usage;

@@ -6,8 +6,10 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 
 use libc::{BPF_ABS, BPF_JEQ, BPF_JMP, BPF_LD, BPF_RET, c_int, c_long, seccomp_data};
+use rustix::process::Signal;
 
 use crate::fixture::{Fixture, Running, is_alive, until};
+use crate::shutdown::{Job, signal_group};
 
 /// Makes a system call fail in the command: always, or only with this first argument.
 fn reject(command: &mut Command, call: c_long, argument: Option<c_int>) {
@@ -66,4 +68,29 @@ fn g2_without_pidfd_a_loss_stops_the_process_group() {
 fn g2_without_a_parent_death_signal_the_command_runs_with_a_warning() {
     let errors = lose_the_lock_without(libc::SYS_prctl, Some(libc::PR_SET_PDEATHSIG));
     assert!(errors.contains("if fencelock is killed"), "{errors}");
+}
+
+#[test]
+#[ignore = "slow: make test-cli"]
+fn g13_without_these_calls_the_job_still_winds_down_or_is_killed_slow() {
+    for (call, argument) in [
+        (libc::SYS_prctl, Some(libc::PR_SET_CHILD_SUBREAPER)),
+        (libc::SYS_pidfd_open, None),
+        (libc::SYS_prctl, Some(libc::PR_SET_PDEATHSIG)),
+    ] {
+        for which in [Signal::TERM, Signal::KILL] {
+            let fixture = Fixture::file();
+            let job = Job::new(&fixture, "");
+            let mut command = job.command(&["--grace", "1h"]);
+            reject(&mut command, call, argument);
+            let mut run = Running::start(command);
+            let [command, worker] = Job::pids(&mut run);
+            signal_group(run.pid(), which);
+            if which == Signal::TERM {
+                job.finish_after(command);
+            }
+            until(|| !is_alive(command) && !is_alive(worker));
+            assert_eq!(run.wait().code(), 128 + which.as_raw());
+        }
+    }
 }

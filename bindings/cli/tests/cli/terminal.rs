@@ -3,6 +3,7 @@
 use std::process::Command;
 
 use crate::fixture::{Fixture, Running, is_alive, state, until};
+use crate::shutdown::{Job, signal_group};
 
 const CTRL_C: &str = "\x03";
 const CTRL_Z: &str = "\x1a";
@@ -57,6 +58,44 @@ fn ctrl_c_ends_the_script_that_the_run_is_part_of_slow() {
         "{finished:?}"
     );
     assert_eq!(fixture.inspect(&name)["state"], "free");
+}
+
+#[test]
+#[ignore = "slow: make test-cli"]
+fn g13_a_worker_keeps_the_lock_after_ctrl_c_term_or_a_hang_up_slow() {
+    for name in ["INT", "TERM", "HUP"] {
+        let fixture = Fixture::file();
+        let job = Job::new(&fixture, "");
+        let args =
+            format!("echo $$; exec $fencelock run --grace 1h {} sh {}", job.name, job.script);
+        let mut run = on_terminal(&fixture, &args);
+        let fencelock = run.line().parse().unwrap();
+        let [command, worker] = Job::pids(&mut run);
+        let rival = job.rival(worker);
+        match name {
+            "INT" => run.write_input(CTRL_C),
+            "TERM" => crate::fixture::signal(fencelock, rustix::process::Signal::TERM),
+            _ => run.signal(rustix::process::Signal::KILL),
+        }
+        job.finish_after(command);
+        rival.end().assert_silent(0);
+        let output = run.wait().output;
+        // After a hang-up, there is no terminal that could show the worker's line.
+        assert_eq!(output.matches(name).count(), usize::from(name != "HUP"), "{output}");
+    }
+}
+
+#[test]
+#[ignore = "slow: make test-cli"]
+fn g4_a_kill_for_the_group_ends_the_whole_job_slow() {
+    let fixture = Fixture::file();
+    let job = Job::new(&fixture, "");
+    let args = format!("echo $$; exec $fencelock run {} sh {}", job.name, job.script);
+    let mut run = on_terminal(&fixture, &args);
+    let fencelock = run.line().parse().unwrap();
+    let pids = Job::pids(&mut run);
+    signal_group(fencelock, rustix::process::Signal::KILL);
+    until(|| !pids.into_iter().any(is_alive));
 }
 
 #[test]

@@ -1,12 +1,13 @@
-//! Stops a command after its lock is lost: TERM, and KILL for the processes left after the grace
-//! time.
+//! Ends a job after a signal or a loss: its processes get the grace period, and then KILL.
 
+use std::os::unix::process::ExitStatusExt;
+use std::process::ExitStatus;
 use std::time::Duration;
 
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::child::Child;
+use super::child::{Child, Signalled};
 use super::forward;
 use super::signals::Signals;
 use crate::exit::CliError;
@@ -18,6 +19,27 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// the kernel.
 const KILL_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// Waits for the processes that the command has left behind, unless the command ended normally.
+/// After a normal end they continue, because a script may start a daemon. Cancel-safe.
+pub(super) async fn wind_down(
+    child: &mut Child,
+    status: ExitStatus,
+    signals: &mut Signals,
+    grace: Duration,
+) -> Result<(), CliError> {
+    match child.signalled {
+        Signalled::None if status.signal().is_none() => return Ok(()),
+        Signalled::None => child.send_signal_to_all(Signal::TERM),
+        Signalled::Command => child.send_signal_to_all(Signal::HUP),
+        Signalled::All => {}
+    }
+    if wait_or_kill(child, signals, grace).await? {
+        output::report("sent KILL to the processes that were still running after --grace");
+    }
+    Ok(())
+}
+
+/// Stops the command and all processes that it started, after the lock was lost.
 pub(crate) async fn stop(
     child: &mut Child,
     signals: &mut Signals,
@@ -26,7 +48,20 @@ pub(crate) async fn stop(
     for signal in [Signal::TERM, Signal::CONT] {
         child.send_signal_to_all(signal);
     }
-    let kill_at = Instant::now().checked_add(grace);
+    wait_or_kill(child, signals, grace).await?;
+    if child.try_wait()?.is_none() {
+        output::report("the command is still running; fencelock cannot stop it");
+    }
+    Ok(())
+}
+
+/// Forwards signals until all processes have ended. Returns true if they needed a KILL.
+async fn wait_or_kill(
+    child: &mut Child,
+    signals: &mut Signals,
+    grace: Duration,
+) -> Result<bool, CliError> {
+    let kill_at = child.grace_start.get_or_insert_with(Instant::now).checked_add(grace);
     let mut killed: Option<Instant> = None;
     let is_over = |killed: Option<Instant>| killed.is_some_and(|at| at.elapsed() > KILL_TIMEOUT);
     while !is_over(killed) && (child.try_wait()?.is_none() || child.has_live_descendants()) {
@@ -51,8 +86,5 @@ pub(crate) async fn stop(
             child.send_signal_to_all(Signal::KILL);
         }
     }
-    if child.try_wait()?.is_none() {
-        output::report("the command is still running; fencelock cannot stop it");
-    }
-    Ok(())
+    Ok(killed.is_some())
 }
