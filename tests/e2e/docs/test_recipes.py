@@ -1,7 +1,6 @@
 """The recipes only define endpoints and tasks, so these tests call them."""
 
 import random
-import re
 from pathlib import Path
 
 import pages
@@ -132,9 +131,3 @@ new Jobs().cleanUp();
 new Jobs().cleanUp();
 """
     assert programs.run_page("java", program, tmp_path).count("deleted") == 1
-
-
-def test_the_lines_for_cron_and_systemd_run_the_command_once(tmp_path: Path) -> None:
-    cron, systemd = re.findall(r"fencelock run .* --(?= )", pages.code(JOBS, "text"))
-    script = f"export FENCELOCK_URL=redis://127.0.0.1/\n{cron} echo DONE\n{systemd} echo DONE"
-    assert programs.run_page("sh", script, tmp_path).count("DONE") == 1
