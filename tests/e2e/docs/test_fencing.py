@@ -1,5 +1,6 @@
 """The recipes for fencing by hand reject late writers, and let one lease write twice."""
 
+import json
 import sqlite3
 import uuid
 from collections.abc import Callable, Iterator
@@ -203,6 +204,11 @@ def s3(monkeypatch: pytest.MonkeyPatch) -> Iterator[dict[str, Any]]:
     server.stop()
 
 
+def stored_object(s3: dict[str, Any]) -> tuple[int, Any]:
+    stored = json.load(s3["s3"].get_object(Bucket=s3["bucket"], Key="a")["Body"])
+    return stored["fence"], stored["data"]
+
+
 def test_object_store(s3: dict[str, Any]) -> None:
     rejects_late_writers(lambda token: bool(s3["update"](s3["bucket"], "a", str, token)))
 
@@ -218,7 +224,24 @@ def test_object_store_reads_again_after_a_write_of_the_older_holder(s3: dict[str
         return stock - 1
 
     assert update(bucket, "a", sell, 8)
-    assert s3["s3"].get_object(Bucket=bucket, Key="a")["Body"].read() == b'{"fence": 8, "data": 0}'
+    assert stored_object(s3) == (8, 0)
+
+
+def test_object_store_changes_once_if_the_write_is_sent_twice(
+    s3: dict[str, Any], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    update, bucket, put = s3["update"], s3["bucket"], s3["s3"].put_object
+    assert update(bucket, "a", lambda _: 2, 1)
+    lost_replies = iter([1])
+
+    def retried(**arguments: Any) -> Any:
+        for _ in lost_replies:
+            put(**arguments)
+        return put(**arguments)
+
+    monkeypatch.setattr(s3["s3"], "put_object", retried)
+    assert update(bucket, "a", lambda stock: stock - 1, 5)
+    assert stored_object(s3) == (5, 1)
 
 
 @pytest.mark.parametrize("first", [True, False])
