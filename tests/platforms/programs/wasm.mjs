@@ -27,7 +27,13 @@ async function withClient(url, work) {
 export const SCENARIOS = {
   connect: (url) => failure(() => withClient(url, (client) => client.lock('a').using(() => {}))),
 
-  readme: async (url) => (await readme.fetch(null, { REDIS_URL: url })).text(),
+  // Only the promise for `waitUntil` outlives a caller that disconnects, so it must do all the work.
+  async readme(url) {
+    let kept
+    const response = readme.fetch(null, { REDIS_URL: url }, { waitUntil: (work) => (kept = work) })
+    if ((await kept) !== (await response)) throw new Error('waitUntil did not get the work')
+    return (await response).text()
+  },
 
   renewal: (url, name) =>
     withClient(url, (client) =>
