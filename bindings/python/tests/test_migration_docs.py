@@ -5,6 +5,7 @@ other protection. Two holders at once would lose an increment.
 """
 
 import re
+import signal
 import sys
 import uuid
 from collections.abc import Iterator
@@ -18,7 +19,7 @@ from redis import Redis
 
 import fencelock
 from conftest import server_url
-from support import Program
+from support import Program, wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -134,6 +135,47 @@ def test_g1_inspect_shows_the_old_holder_as_foreign(name: str) -> None:
             assert new.try_acquire() is None
         with new:
             assert not old.acquire(blocking=False)
+
+
+UNTIL_TERM = """
+import signal, sys, time
+signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+with product_locked():
+    print("working", flush=True)
+    time.sleep(60)
+"""
+RELEASE_1 = """
+import redis
+from contextlib import contextmanager
+old = redis.Redis.from_url("redis://127.0.0.1/0").lock("lock:product/123/old", timeout=300)
+"""
+
+
+@pytest.mark.parametrize("is_waiting", [False, True], ids=["working", "waiting"])
+@pytest.mark.parametrize(
+    ("recipe", "prefix"), [("From redis-py", ""), ("Two releases", "lock:")], ids=["one", "both"]
+)
+def test_g7_an_exit_at_term_leaves_no_lock(
+    name: str, recipe: str, prefix: str, is_waiting: bool
+) -> None:
+    url = server_url("redis")
+    both = RELEASE_1 + code("From `SET NX` or redsync") + code(recipe)
+    own = {"redis://127.0.0.1/0": url.rstrip("/") + "/0", "product/123": name}
+    source = replaced(both if recipe == "Two releases" else code(recipe) + NEW, own) + UNTIL_TERM
+    name = f"lock:{name}".removeprefix(prefix)
+    with fencelock.connect(url, prefix=prefix) as client, ExitStack() as rival:
+        if is_waiting:
+            rival.enter_context(client.lock(name))
+        with Program(source) as program:
+            if is_waiting:
+                wait_until(lambda: client.inspect(name).queue)
+            else:
+                assert program.line() == "working"
+            program.send(signal.SIGTERM)
+            program.end(143)
+        assert not client.inspect(name).queue
+        rival.close()
+        assert {client.inspect(each).state for each in (name, f"{name}/old")} == {"free"}
 
 
 KAZOO = """
