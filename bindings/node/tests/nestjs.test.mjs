@@ -1,4 +1,4 @@
-// The recipe for NestJS compiles, and sells under the lock.
+// The recipe for NestJS compiles, sells under the lock, and survives a TERM.
 
 import assert from 'node:assert/strict'
 import { readFileSync, writeFileSync } from 'node:fs'
@@ -6,25 +6,26 @@ import { createRequire } from 'node:module'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { connect } from '../index.mjs'
-import { directory, SLOW, serverUrl, test, uniqueName } from './support.mjs'
+import { directory, Program, SLOW, serverUrl, test, uniqueName } from './support.mjs'
 
 const require = createRequire(import.meta.url)
 const ROOT = fileURLToPath(new URL('..', import.meta.url))
 
-test('g1 the recipe for NestJS sells under the lock', { skip: SLOW }, async (t) => {
+/** Returns the page's module as CommonJS. It also exports `main`, with the lines for main.ts. */
+function compile(t, name) {
   const page = readFileSync(new URL('../../../core/docs/frameworks.md', import.meta.url), 'utf8')
-  const name = uniqueName()
-  const recipe = /^```ts\n(.*?)^```$/ms
-    .exec(page)[1]
-    .replace('redis://127.0.0.1/', serverUrl('redis'))
-    .replace('product/$', `${name}/$`)
-  const around =
-    "import type { Lease } from 'fencelock'\ndeclare function takeOneUnit(lease: Lease): Promise<void>\n"
+  const [recipe, main] = [...page.matchAll(/^```ts\n(.*?)^```$/gms)].map(([, code]) => code)
+  const source = `
+    import type { INestApplication } from '@nestjs/common'
+    import type { Lease } from 'fencelock'
+    declare function takeOneUnit(lease: Lease): Promise<void>
+    ${recipe.replace('redis://127.0.0.1/', serverUrl('redis')).replace('product/$', `${name}/$`)}
+    export function main(app: INestApplication) { ${main} }`
 
   // The compiler checks the types of the page, too.
   const ts = require('typescript')
   const file = join(directory(t), 'sales.ts')
-  writeFileSync(file, around + recipe)
+  writeFileSync(file, source)
   const options = {
     strict: true,
     experimentalDecorators: true,
@@ -42,22 +43,80 @@ test('g1 the recipe for NestJS sells under the lock', { skip: SLOW }, async (t) 
   const problems = ts.getPreEmitDiagnostics(program)
   assert.equal(ts.formatDiagnostics(problems, ts.createCompilerHost(options)), '')
   program.emit()
+  return readFileSync(file.replace('.ts', '.js'), 'utf8')
+}
 
-  require('reflect-metadata')
-  const compiled = readFileSync(file.replace('.ts', '.js'), 'utf8')
-  const exports = {}
-  const load = (module) => require(module === 'fencelock' ? '../lib/index.js' : module)
-  const sold = []
-  new Function('require', 'exports', 'takeOneUnit', compiled)(load, exports, async (lease) =>
-    sold.push(lease.held),
+/**
+ * Starts an application that imports the recipe's module and runs `job`. Each sale prints its lock
+ * and waits for a line of input. Like BullMQ's workers, the application drains in its shutdown hook.
+ */
+async function start(t, job) {
+  const name = uniqueName()
+  const service = new Program(
+    t,
+    `import 'reflect-metadata'
+    import { once } from 'node:events'
+    import { createRequire } from 'node:module'
+    import { Module } from '@nestjs/common'
+    import { NestFactory } from '@nestjs/core'
+
+    async function takeOneUnit(lease) {
+      console.log(lease.name)
+      await once(process.stdin, 'data')
+    }
+    const page = {}
+    const load = createRequire(process.cwd() + '/')
+    new Function('require', 'exports', 'takeOneUnit', process.argv[1])(load, page, takeOneUnit)
+
+    class Queue {
+      async onApplicationShutdown() {
+        console.log('draining')
+        await running
+      }
+    }
+    Module({})(Queue)
+    class App {}
+    Module({ imports: [Queue, page.SalesModule] })(App)
+    const app = await NestFactory.createApplicationContext(App, { logger: false })
+    page.main(app)
+    const sales = app.get(page.Sales)
+    const running = (async () => { ${job} })()`,
+    compile(t, name),
   )
+  const rival = await connect(serverUrl('redis'))
+  t.after(() => rival.close())
+  const state = async (product) => (await rival.inspect(`${name}/${product}`)).state
+  return { name, service, state }
+}
 
-  const { NestFactory } = require('@nestjs/core')
-  const app = await NestFactory.createApplicationContext(exports.SalesModule, { logger: false })
-  await app.get(exports.Sales).sell(123)
-  assert.deepEqual(sold, [true])
-  await app.close()
-  const client = await connect(serverUrl('redis'))
-  assert.equal((await client.inspect(`${name}/123`)).state, 'free')
-  await client.close()
+test('g13 a job that NestJS drains keeps its lock, and can take the next one', {
+  skip: SLOW,
+}, async (t) => {
+  const { name, service, state } = await start(t, 'await sales.sell(1); await sales.sell(2)')
+  assert.equal(await service.line(), `${name}/1`)
+  service.process.kill('SIGTERM')
+  assert.equal(await service.line(), 'draining')
+  assert.equal(await state(1), 'held')
+  service.process.stdin.write('\n')
+  assert.equal(await service.line(), `${name}/2`)
+  assert.deepEqual([await state(1), await state(2)], ['free', 'held'])
+  service.process.stdin.write('\n')
+  await service.end()
+  assert.equal(await state(2), 'free')
+})
+
+test("g7 the end of NestJS frees the lock of work that it doesn't wait for", {
+  skip: SLOW,
+}, async (t) => {
+  const { name, service, state } = await start(t, 'sales.sell(1)')
+  assert.equal(await service.line(), `${name}/1`)
+  service.process.kill('SIGTERM')
+  await service.ended
+  assert.equal(await state(1), 'free')
+})
+
+test('g1 a second delivery fails in NestJS while the lock is taken', { skip: SLOW }, async (t) => {
+  const twice = 'await Promise.race([sales.sell(1), sales.sell(1)])'
+  const { name, service } = await start(t, `${twice}.catch((error) => console.log(error.status))`)
+  assert.deepEqual([await service.line(), await service.line()], [`${name}/1`, '503'])
 })

@@ -40,13 +40,15 @@ CLAIMS = [
         "databases.md",
     ),
     *(
-        Claim(page, ["python"], "tests/e2e/docs/test_recipes.py", heading, heading)
-        for page, heading in [
-            ("core/docs/frameworks.md", "FastAPI"),
-            ("core/docs/frameworks.md", "Django"),
-            ("core/docs/jobs.md", "Celery"),
-            ("core/docs/jobs.md", "From a request to a job"),
-            ("core/docs/jobs.md", "APScheduler"),
+        Claim(f"core/docs/{page}", ["python", "js"], f"tests/e2e/docs/{test}", heading, heading)
+        for page, heading, test in [
+            ("frameworks.md", "FastAPI", "test_uvicorn.py"),
+            ("frameworks.md", "Shutdown and background tasks", "test_uvicorn.py"),
+            ("frameworks.md", "Django", "test_celery.py"),
+            ("jobs.md", "Celery", "test_celery.py"),
+            ("jobs.md", "From a request to a job", "test_celery.py"),
+            ("jobs.md", "APScheduler", "test_jobs.py"),
+            ("jobs.md", "Leader election", "test_jobs.py"),
         ]
     ),
     Claim("core/docs/jobs.md", ["java"], "tests/e2e/docs/test_recipes.py", "jobs.md"),

@@ -40,14 +40,14 @@ def test_a_django_view_and_a_celery_task_sell_each_unit_once(tmp_path: Path) -> 
 from fencelock.django.models import Fence
 
 Product.objects.create(pk=PRODUCT, stock=2)
-assert sell_later.apply([PRODUCT]).get()
-assert [buy(HttpRequest(), PRODUCT).status_code for _ in range(2)] == [201, 409]
+assert sell_later.apply([PRODUCT, "a"]).get()
+assert [buy(HttpRequest(), PRODUCT, order).status_code for order in "abbc"] == [201, 201, 201, 409]
 assert Fence.objects.count() == 1
 """
-    run(FRAMEWORKS, ["Django"], "from django_service import Product", calls, tmp_path)
+    run(FRAMEWORKS, ["Django"], "from django_service import Order, Product", calls, tmp_path)
 
 
-def test_celery_and_apscheduler_skip_a_job_whose_lock_is_busy(tmp_path: Path) -> None:
+def test_a_bound_celery_task_and_apscheduler_skip_a_job_whose_lock_is_busy(tmp_path: Path) -> None:
     calls = """
 import datetime, queue
 from apscheduler.events import EVENT_JOB_EXECUTED
@@ -57,11 +57,10 @@ from apscheduler.events import EVENT_JOB_EXECUTED
 def bound(self, order_id):
     send_parcel(self.request.args[0])
 
-for task in ship, bound:
-    with client.lock(f"order/{PRODUCT}"):
-        task.apply([PRODUCT]).get()
-    task.apply([PRODUCT]).get()
-assert done == [PRODUCT, PRODUCT]
+with client.lock(f"order/{PRODUCT}"):
+    bound.apply([PRODUCT]).get()
+bound.apply([PRODUCT]).get()
+assert done == [PRODUCT]
 
 ended = queue.Queue()
 scheduler.add_listener(ended.put, EVENT_JOB_EXECUTED)
@@ -69,52 +68,10 @@ scheduler.start()
 for _ in range(2):
     scheduler.get_jobs()[0].modify(next_run_time=datetime.datetime.now())
     ended.get()
-assert done[2:] == ["carts"]
+assert done[1:] == ["carts"]
 """
     own = "done = []\nsend_parcel = done.append\ndelete_old_carts = lambda: done.append('carts')"
     run(JOBS, ["Celery", "APScheduler"], own, calls, tmp_path)
-
-
-def test_g12_a_celery_worker_runs_a_job_once_that_is_delivered_twice(tmp_path: Path) -> None:
-    calls = """
-import subprocess, sys
-from celery import signals
-from redis import Redis
-
-events = Redis.from_url(app.conf.broker_url, decode_responses=True, socket_timeout=None)
-app.conf.broker_transport_options = {"global_keyprefix": f"{PRODUCT}:"}
-
-def write_export(account):
-    events.rpush(f"{PRODUCT}:events", "ran")
-    events.blpop(f"{PRODUCT}:continue", 40)
-
-@signals.task_postrun.connect
-def ended(state, **_):
-    events.rpush(f"{PRODUCT}:events", state)
-
-def next_event():
-    return events.blpop(f"{PRODUCT}:events", 40)[1]
-
-if __name__ == "__main__":
-    import page  # gives the tasks the same names as in the worker
-
-    assert page.request_export(PRODUCT) and not page.request_export(PRODUCT)
-    (message,) = events.lrange(f"{PRODUCT}:celery", 0, -1)
-    events.lpush(f"{PRODUCT}:celery", message)
-    command = [sys.executable, "-m", "celery", "-A", "page", "worker", "-c2", "--without-mingle"]
-    with subprocess.Popen(command) as worker:
-        try:
-            assert {next_event(), next_event()} == {"ran", "SUCCESS"}
-            assert not page.request_export(PRODUCT)
-            events.rpush(f"{PRODUCT}:continue", 1)
-            assert next_event() == "SUCCESS"
-            assert not client.lock(f"export/{PRODUCT}").locked()
-            events.lpush(f"{PRODUCT}:celery", message)  # a late duplicate
-            assert next_event() == "SUCCESS"
-        finally:
-            worker.terminate()
-"""
-    run(JOBS, ["Celery", "From a request to a job"], "", calls, tmp_path)
 
 
 def test_a_scheduled_method_runs_once_for_two_ticks(tmp_path: Path) -> None:

@@ -235,8 +235,11 @@ class Block:
 
         ::
 
-            @client.lock("order/{order_id}", max_hold=600).skip_if_locked
-            def ship(order_id): ...
+            @client.lock("nightly", max_hold=3600).skip_if_locked
+            def clean_up(): ...
+
+        Use it for periodic jobs. A queue would count a skipped job as done, even if the holder of
+        the lock has died, so let such a job raise LockTimeout and retry it.
 
         A call only waits if the lock has a ``timeout``. It logs a skip at the level INFO. It still
         raises Unavailable in an outage, and all errors of the function.

@@ -19,6 +19,16 @@ class Product(models.Model):
         app_label = "service"
 
 
-call_command("migrate", verbosity=0)
-with connection.schema_editor() as editor:
-    editor.create_model(Product)
+class Order(models.Model):
+    id: "models.CharField[str, str]" = models.CharField(primary_key=True, max_length=36)
+
+    class Meta:
+        app_label = "service"
+
+
+if not connection.introspection.table_names():
+    call_command("migrate", verbosity=0)
+    with connection.schema_editor() as editor:
+        editor.create_model(Product)
+        editor.create_model(Order)
+connection.close()  # a forked worker must not inherit the connection
