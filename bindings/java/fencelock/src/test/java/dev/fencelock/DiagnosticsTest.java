@@ -92,6 +92,8 @@ class DiagnosticsTest {
                             .value());
             Thread.sleep(20);
         }
+        // Without this read, the other meters would keep their snapshot for a second.
+        assertEquals(1, registry.get("fencelock.groups").gauge().value());
         assertEquals(0, registry.get("fencelock.leases").gauge().value());
         assertEquals(0, registry.get("fencelock.pending_requests").gauge().value());
         assertEquals(

@@ -3,17 +3,22 @@ package dev.fencelock.micrometer;
 import dev.fencelock.Fencelock;
 import dev.fencelock.Stats;
 import dev.fencelock.Stats.Histogram;
+import io.micrometer.core.instrument.Clock;
 import io.micrometer.core.instrument.FunctionCounter;
 import io.micrometer.core.instrument.FunctionTimer;
 import io.micrometer.core.instrument.Gauge;
 import io.micrometer.core.instrument.MeterRegistry;
 import io.micrometer.core.instrument.Tags;
 import io.micrometer.core.instrument.binder.MeterBinder;
+import java.util.List;
+import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.TimeUnit;
 import java.util.function.Function;
+import java.util.function.Supplier;
 import java.util.function.ToDoubleFunction;
+import java.util.stream.Collectors;
 
 /**
  * Exports the stats of a client to Micrometer, by group of locks:
@@ -23,10 +28,17 @@ import java.util.function.ToDoubleFunction;
  * }</pre>
  *
  * <p>The meters of a new group appear when the registry next reads the gauge
- * {@code fencelock.groups}.
+ * {@code fencelock.groups}. All meters share one snapshot of the stats, so a value can be up to a
+ * second old.
  */
 public final class FencelockMetrics implements MeterBinder {
-    private final Fencelock client;
+    /** The registry reads each value separately, and a snapshot copies the stats of all groups. */
+    private static final long MAX_SNAPSHOT_AGE_NANOS = TimeUnit.SECONDS.toNanos(1);
+
+    private final Supplier<List<Stats>> source;
+    private final Clock clock;
+    private Map<String, Stats> snapshot;
+    private long snapshotTime;
 
     /**
      * Creates a binder for the stats of a client.
@@ -34,7 +46,12 @@ public final class FencelockMetrics implements MeterBinder {
      * @param client the client
      */
     public FencelockMetrics(Fencelock client) {
-        this.client = client;
+        this(client::stats, Clock.SYSTEM);
+    }
+
+    FencelockMetrics(Supplier<List<Stats>> source, Clock clock) {
+        this.source = source;
+        this.clock = clock;
     }
 
     @Override
@@ -48,13 +65,23 @@ public final class FencelockMetrics implements MeterBinder {
 
     /** Registers the meters of new groups, and returns the number of all groups. */
     private int registerNewGroups(Set<String> groups, MeterRegistry registry) {
-        for (Stats stats : client.stats()) {
+        for (Stats stats : takeSnapshot().values()) {
             if (groups.add(stats.group())) {
                 new GroupMeters(this, stats.group())
                         .register(registry, stats.waitTime().keySet());
             }
         }
         return groups.size();
+    }
+
+    private synchronized Map<String, Stats> takeSnapshot() {
+        snapshot = source.get().stream().collect(Collectors.toMap(Stats::group, stats -> stats));
+        snapshotTime = clock.monotonicTime();
+        return snapshot;
+    }
+
+    private synchronized Map<String, Stats> recentSnapshot() {
+        return clock.monotonicTime() - snapshotTime < MAX_SNAPSHOT_AGE_NANOS ? snapshot : takeSnapshot();
     }
 
     private static final class GroupMeters {
@@ -103,10 +130,7 @@ public final class FencelockMetrics implements MeterBinder {
         }
 
         private Stats currentStats() {
-            return metrics.client.stats().stream()
-                    .filter(stats -> stats.group().equals(name))
-                    .findFirst()
-                    .get();
+            return metrics.recentSnapshot().get(name);
         }
     }
 }
