@@ -143,6 +143,17 @@ final class HoldRegistry {
             }
         }
 
+        /** Releases the hold at the end of a block, whose result an outage must not delay or replace. */
+        void releaseAfterBlock() {
+            try {
+                release(true);
+            } catch (ClosedException e) {
+                // It was released when the client was closed.
+            } catch (UnavailableException e) {
+                Native.LOG.warning(e.getMessage() + "; the release continues in the background");
+            }
+        }
+
         /** Does the same as {@link #release} in the background. */
         CompletableFuture<Void> releaseAsync() {
             boolean firstRelease = markReleased();

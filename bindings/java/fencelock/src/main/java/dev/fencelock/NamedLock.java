@@ -322,10 +322,11 @@ public final class NamedLock implements Lock, TransactionRunner {
      * waiter. A {@link RustLock} of this thread keeps its hold for {@link RustLock#close}, as
      * long as {@link #lock} has taken another one.
      *
+     * <p>An outage is no error, as in {@link RustLock#close}: the release continues in the background
+     * until the deadline, and a warning is logged.
+     *
      * @throws IllegalMonitorStateException if this thread does not hold the lock
      * @throws LockLostException if the lock was lost before
-     * @throws UnavailableException if the backend does not reply; the hold is released
-     *     anyway, and the release continues in the background until the deadline
      */
     @Override
     public void unlock() {
@@ -333,7 +334,7 @@ public final class NamedLock implements Lock, TransactionRunner {
         if (hold == null) {
             throw notHeld();
         }
-        hold.release(false);
+        hold.releaseAfterBlock();
     }
 
     /**

@@ -244,14 +244,8 @@ public final class RustLock implements AutoCloseable, TransactionRunner {
         if (hold.isReleased()) {
             return;
         }
-        try {
-            hold.release(true);
-            cleanable.clean();
-        } catch (ClosedException e) {
-            // It was released when the client was closed.
-        } catch (UnavailableException e) {
-            Native.LOG.warning(e.getMessage() + "; the release continues in the background");
-        }
+        hold.releaseAfterBlock();
+        cleanable.clean();
     }
 
     @Override

@@ -300,7 +300,7 @@ class ClientTest {
     }
 
     /** Collects the log messages until it is closed. */
-    private static final class Log extends Handler {
+    private static final class Log extends Handler implements AutoCloseable {
         private final Logger logger = Logger.getLogger("dev.fencelock");
         private final StringBuffer text = new StringBuffer();
 
@@ -350,6 +350,27 @@ class ClientTest {
             Support.awaitFree(other, name);
         } finally {
             log.close();
+        }
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {true, false})
+    @Tag("slow")
+    void g7AnOutageNeitherDelaysNorFailsTheEndOfABlock(boolean unlocks) throws Exception {
+        String name = "outage-" + unlocks;
+        try (Log log = new Log();
+                RedisServer server = new RedisServer();
+                Fencelock client = Fencelock.connect(server.url)) {
+            NamedLock lock = client.lock(name, LockOptions.defaults().ttl(Duration.ofHours(1)));
+            RustLock held = lock.acquire();
+            server.freeze();
+            long start = System.nanoTime();
+            (unlocks ? (AutoCloseable) lock::unlock : held).close();
+            Support.assertWithin(Duration.ofSeconds(2), Support.since(start));
+            assertFalse(lock.isHeldByCurrentThread());
+            assertTrue(log.text.toString().matches("(?s).*" + name + "[^\n]*continues in the background.*"));
+            server.thaw();
+            Support.awaitFree(client, name);
         }
     }
 

@@ -189,7 +189,7 @@ public final class FencelockLockProvider implements ExtensibleLockProvider {
             nextCheck.cancel(false);
             // ShedLock expects no error here. The lease ends with its ttl at the latest.
             try {
-                join(held.releaseAsync());
+                held.close();
             } catch (LockLostException expired) {
                 // The end of lockAtMostFor is normal, and the core logs any other loss.
             } catch (RuntimeException error) {

@@ -2,10 +2,12 @@ package dev.fencelock.spring;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertTimeout;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.fencelock.Fencelock;
 import dev.fencelock.LockInfo.State;
+import java.io.ByteArrayOutputStream;
 import java.io.IOException;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -14,6 +16,11 @@ import java.util.UUID;
 import java.util.concurrent.Future;
 import java.util.concurrent.ScheduledThreadPoolExecutor;
 import java.util.function.Supplier;
+import java.util.logging.Handler;
+import java.util.logging.Level;
+import java.util.logging.Logger;
+import java.util.logging.SimpleFormatter;
+import java.util.logging.StreamHandler;
 import net.javacrumbs.shedlock.core.LockConfiguration;
 import net.javacrumbs.shedlock.core.LockExtender;
 import net.javacrumbs.shedlock.core.SimpleLock;
@@ -23,12 +30,7 @@ import net.javacrumbs.shedlock.support.KeepAliveLockProvider;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.extension.ExtendWith;
 import org.junit.jupiter.api.io.TempDir;
-import org.springframework.boot.logging.LogLevel;
-import org.springframework.boot.logging.LoggingSystem;
-import org.springframework.boot.test.system.CapturedOutput;
-import org.springframework.boot.test.system.OutputCaptureExtension;
 
 /** Tests extensions and long times on every version of ShedLock. {@code ShedLockTest} needs Java 17. */
 class ShedLockTimesTest {
@@ -80,18 +82,24 @@ class ShedLockTimesTest {
 
     @Test
     @Tag("slow")
-    @ExtendWith(OutputCaptureExtension.class)
-    void aFailedReleaseIsLoggedAndNotThrown(@TempDir Path folder, CapturedOutput output) throws IOException {
-        LoggingSystem.get(getClass().getClassLoader())
-                .setLogLevel(provider.getClass().getName(), LogLevel.WARN);
+    void aFailedReleaseIsLoggedAndNeitherThrownNorAwaited(@TempDir Path folder) throws IOException {
+        Logger logger = Logger.getLogger("dev.fencelock");
+        ByteArrayOutputStream log = new ByteArrayOutputStream();
+        Handler handler = new StreamHandler(log, new SimpleFormatter());
+        logger.setLevel(Level.WARNING);
+        logger.addHandler(handler);
         try (OwnServers servers = new OwnServers(folder);
                 Fencelock own = Fencelock.connect("redis://127.0.0.1:" + servers.redis())) {
             SimpleLock lock = new FencelockLockProvider(own)
                     .lock(job(HOUR, Duration.ZERO))
                     .get();
             servers.close();
-            lock.unlock();
-            assertTrue(output.getAll().contains("lock \"job\" was not released"), output.getAll());
+            assertTimeout(Duration.ofSeconds(10), lock::unlock);
+            handler.flush();
+            assertTrue(log.toString().contains("the release continues in the background"), log.toString());
+        } finally {
+            logger.removeHandler(handler);
+            logger.setLevel(null);
         }
     }
 
