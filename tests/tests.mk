@@ -166,8 +166,8 @@ test-spring: $(call needs,dev-java) ## the starter's tests on Spring Boot 2.7, 3
 spring-boot%:
 	$(MVN_TEST) -Dmaven.main.skip -DskipTests -Pspring-tests,boot$* $(call tier,,$(call on-jdk,$(JDK_OF_BOOT$*))) test
 
-test-uniffi: $(call needs,dev-uniffi) ## the Kotlin tests
-	$(SERVERS) redis $(MVN_TEST) -Pkotlin -pl kotlin resources:testResources kotlin:test-compile@test-compile surefire:test
+test-uniffi: $(call needs,dev-java dev-uniffi) ## the Kotlin tests
+	$(SERVERS) redis $(MVN_TEST) -Pkotlin,kotlin-tests -pl kotlin resources:testResources kotlin:test-compile@test-compile surefire:test
 
 test-c: tools-c $(call tier,,tools-packages) $(call needs,dev-c) ## the C tests; again with AddressSanitizer
 	@mkdir -p $(REPORTS)

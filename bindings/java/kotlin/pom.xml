@@ -96,4 +96,21 @@
       </plugin>
     </plugins>
   </build>
+
+  <profiles>
+    <!-- One recipe uses the Java client from coroutines. With an ordinary dependency, `make uniffi`
+         would build that jar and its native library too. -->
+    <profile>
+      <id>kotlin-tests</id>
+      <dependencies>
+        <dependency>
+          <groupId>dev.fencelock</groupId>
+          <artifactId>fencelock</artifactId>
+          <version>${project.version}</version>
+          <scope>system</scope>
+          <systemPath>${project.basedir}/../fencelock/target/fencelock-${project.version}.jar</systemPath>
+        </dependency>
+      </dependencies>
+    </profile>
+  </profiles>
 </project>

@@ -82,6 +82,13 @@ CLAIMS = [
     ),
     Claim(
         "core/docs/frameworks.md",
+        ["kotlin"],
+        "bindings/java/kotlin/src/test/kotlin/dev/fencelock/kotlin/CancelledRequestsTest.kt",
+        "frameworks.md",
+        "WebFlux",
+    ),
+    Claim(
+        "core/docs/frameworks.md",
         ["ts"],
         "bindings/node/tests/nestjs.test.mjs",
         "frameworks.md",

@@ -25,13 +25,8 @@ class DocsTest {
             lease.check() // throws LockLostException; needs no I/O
         }
 
-        val lease = lock.tryAcquire() // null if the lock is taken
-        if (lease != null) {
-            try {
-                update(lease.token)
-            } finally {
-                lease.release()
-            }
+        lock.tryAcquire()?.use { lease -> // skipped if the lock is taken
+            update(lease.token)
         }
 
         client.shutdown()

@@ -9,6 +9,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.fencelock.Fencelock;
 import dev.fencelock.InvalidArgumentException;
+import dev.fencelock.NamedLock;
 import dev.fencelock.spring.BareApplication.Service;
 import dev.fencelock.spring.autoconfigure.FencelockProperties;
 import io.micrometer.core.instrument.MeterRegistry;
@@ -210,6 +211,27 @@ class AutoConfigurationTest {
             one.stop();
             assertEquals("two", leaders.poll(20, TimeUnit.SECONDS));
             two.stop();
+        });
+    }
+
+    /** This order is why jobs.md advises a lock for each piece of the leader's work. */
+    @Test
+    @Tag("slow")
+    void aStoppedLeaderReleasesBeforeOnRevoked() {
+        application.withPropertyValues(memory()).run(context -> {
+            NamedLock lock = context.getBean(Fencelock.class).lock("reports");
+            CompletableFuture<Boolean> wasLocked = new CompletableFuture<>();
+            LockRegistryLeaderInitiator leader = new LockRegistryLeaderInitiator(
+                    context.getBean(LockRegistry.class), new DefaultCandidate("one", "reports") {
+                        @Override
+                        public void onRevoked(Context revoked) {
+                            wasLocked.complete(lock.isLocked());
+                        }
+                    });
+            leader.start();
+            Race.await("the leadership", leader.getContext()::isLeader);
+            leader.stop();
+            assertFalse(wasLocked.get(20, TimeUnit.SECONDS));
         });
     }
 

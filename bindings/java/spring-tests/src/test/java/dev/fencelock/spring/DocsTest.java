@@ -1,10 +1,11 @@
 package dev.fencelock.spring;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.fencelock.Fencelock;
-import dev.fencelock.LockInfo;
+import dev.fencelock.LockInfo.State;
 import java.io.IOException;
 import java.net.URL;
 import java.net.URLClassLoader;
@@ -12,14 +13,24 @@ import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.Paths;
+import java.time.Duration;
+import java.util.Random;
+import java.util.UUID;
+import java.util.concurrent.CompletableFuture;
+import java.util.function.BiFunction;
+import java.util.function.Function;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import javax.tools.ToolProvider;
+import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.springframework.core.io.DefaultResourceLoader;
+import reactor.core.Disposable;
+import reactor.core.publisher.Flux;
+import reactor.core.publisher.Mono;
 
-/** Compiles the code in the docs, and sells one unit with it. */
+/** Compiles and runs the code in the docs. */
 class DocsTest {
     private static final Pattern BLOCK = Pattern.compile("^```java\\n(.*?)^```", Pattern.DOTALL | Pattern.MULTILINE);
 
@@ -48,33 +59,106 @@ class DocsTest {
         assertSellsOneUnit(String.format(around, block(section)));
     }
 
-    @Test
-    void theRecipeForWebFluxSellsAndReleases() throws Exception {
+    /** Compiles the recipe for WebFlux, and returns the function that sells product 1 with some work. */
+    private Function<Mono<Boolean>, Mono<Boolean>> webFlux(Fencelock client) throws Exception {
         String around = String.join(
                 "\n",
                 "import dev.fencelock.*;",
                 "import java.time.Duration;",
                 "import reactor.core.publisher.Mono;",
-                "public class Orders {",
-                "    public Fencelock client;",
-                "    Mono<Boolean> takeOneUnit(long token) {",
-                "        return Mono.just(client.inspect(\"product/1\").state() == LockInfo.State.HELD);",
-                "    }",
-                "    public Object buy(long id) {",
-                "        return sell(id).block();",
+                "public class Orders implements java.util.function.BiFunction<Fencelock, Mono, Mono> {",
+                "    Fencelock client;",
+                "    Mono<Boolean> work;",
+                "    Mono<Boolean> takeOneUnit(long token) { return work; }",
+                "    @SuppressWarnings(\"unchecked\")",
+                "    public Mono apply(Fencelock client, Mono work) {",
+                "        Orders orders = new Orders();",
+                "        orders.client = client;",
+                "        orders.work = work;",
+                "        return orders.sell(1);",
                 "    }",
                 "    %s",
                 "}");
-        String recipe = read("../../../core/docs/frameworks.md");
-        compile(String.format(around, block(recipe)));
-        URL[] urls = {folder.toUri().toURL()};
-        try (URLClassLoader loader = new URLClassLoader(urls, getClass().getClassLoader());
-                Fencelock client = Fencelock.connect("memory:")) {
-            Class<?> orders = loader.loadClass("Orders");
-            Object service = orders.getConstructor().newInstance();
-            orders.getField("client").set(service, client);
-            assertEquals(true, orders.getMethod("buy", long.class).invoke(service, 1));
-            assertEquals(LockInfo.State.FREE, client.inspect("product/1").state());
+        Class<?> orders = load(String.format(around, block(read("../../../core/docs/frameworks.md"))));
+        BiFunction<Fencelock, Mono<Boolean>, Mono<Boolean>> sell =
+                (BiFunction) orders.getConstructor().newInstance();
+        return work -> sell.apply(client, work);
+    }
+
+    private static void awaitState(Fencelock client, String name, State state) {
+        Race.await(name + " to be " + state, () -> client.inspect(name).state() == state);
+    }
+
+    @Test
+    void g7TheRecipeForWebFluxReleasesHoweverTheWorkEnds() throws Exception {
+        try (Fencelock client = Fencelock.connect("memory:")) {
+            Function<Mono<Boolean>, Mono<Boolean>> sell = webFlux(client);
+            assertEquals(
+                    true,
+                    sell.apply(Mono.fromSupplier(client.lock(Race.NAME)::isLocked))
+                            .block());
+            awaitState(client, Race.NAME, State.FREE);
+
+            assertThrows(IllegalStateException.class, sell.apply(Mono.error(new IllegalStateException()))::block);
+            awaitState(client, Race.NAME, State.FREE);
+
+            Disposable request = sell.apply(Mono.never()).subscribe();
+            awaitState(client, Race.NAME, State.HELD);
+            request.dispose();
+            awaitState(client, Race.NAME, State.FREE);
+        }
+    }
+
+    @Test
+    @Tag("slow")
+    void g7TheRecipeForWebFluxLeavesTheLockFreeAfterRandomTimeouts() throws Exception {
+        try (Fencelock client = Fencelock.connect(Database.serverUrl("redis") + "?fl.prefix=" + UUID.randomUUID())) {
+            Mono<Boolean> request =
+                    webFlux(client).apply(Mono.delay(Duration.ofMillis(1)).thenReturn(true));
+            Random random = new Random(1);
+            long sold = Flux.range(0, 10_000)
+                    .flatMap(any -> request.timeout(Duration.ofMillis(random.nextInt(30)), Mono.empty()), 16)
+                    .count()
+                    .block();
+            awaitState(client, Race.NAME, State.FREE);
+            assertTrue(sold > 0 && sold < 10_000, sold + " requests succeeded");
+        }
+    }
+
+    @Test
+    @Tag("slow")
+    void theScheduledJobKeepsItsLockThroughAShutdown() throws Exception {
+        String around = String.join(
+                "\n",
+                "import dev.fencelock.*;",
+                "import java.time.Duration;",
+                "import org.springframework.scheduling.annotation.*;",
+                "@EnableScheduling",
+                "public class Orders {",
+                "    @org.springframework.beans.factory.annotation.Autowired Fencelock client;",
+                "    public static Runnable work;",
+                "    void deleteOldCarts() { work.run(); }",
+                "    %s",
+                "}");
+        String job = Release.replace(block(read("../../../core/docs/jobs.md")), "0 0 3 * * *", "* * * * * *");
+        Class<?> jobs = load(String.format(around, job));
+        CompletableFuture<Void> started = new CompletableFuture<>();
+        CompletableFuture<Void> mayEnd = new CompletableFuture<>();
+        jobs.getField("work").set(null, (Runnable) () -> {
+            started.complete(null);
+            mayEnd.join();
+        });
+        try (App app = appWith(jobs, new App().with("TaskScheduling"))
+                .set("spring.lifecycle.timeout-per-shutdown-phase=1ms")
+                .start()) {
+            Race.await("the job", started::isDone);
+            // This interrupts the job, and closes the client.
+            app.context().close();
+            assertEquals(State.HELD, app.other().inspect("nightly").state());
+            mayEnd.complete(null);
+            awaitState(app.other(), "nightly", State.COOLDOWN);
+        } finally {
+            mayEnd.complete(null);
         }
     }
 
@@ -88,7 +172,8 @@ class DocsTest {
         return code.group(1);
     }
 
-    private void compile(String code) throws IOException {
+    /** Compiles and loads the class {@code Orders}. */
+    private Class<?> load(String code) throws Exception {
         Path source = Files.write(folder.resolve("Orders.java"), code.getBytes(StandardCharsets.UTF_8));
         String[] command = {
             "-parameters",
@@ -102,21 +187,22 @@ class DocsTest {
             source.toString()
         };
         assertEquals(0, ToolProvider.getSystemJavaCompiler().run(null, null, null, command));
+        URL[] urls = {folder.toUri().toURL()};
+        return new URLClassLoader(urls, getClass().getClassLoader()).loadClass("Orders");
+    }
+
+    private static App appWith(Class<?> bean, App app) {
+        return app.beans(bean)
+                .customize(builder -> builder.resourceLoader(new DefaultResourceLoader(bean.getClassLoader())));
     }
 
     private void assertSellsOneUnit(String code) throws Exception {
-        compile(code);
-        URL[] urls = {folder.toUri().toURL()};
-        try (URLClassLoader loader = new URLClassLoader(urls, getClass().getClassLoader());
-                Database database = new Database("postgresql")) {
-            Class<?> orders = loader.loadClass("Orders");
-            App prepared = new App(database).beans(orders);
-            prepared.customize(builder -> builder.resourceLoader(new DefaultResourceLoader(loader)));
-            try (App app = prepared.start()) {
-                orders.getMethod("buy", long.class).invoke(app.bean(orders), 1);
-                assertEquals(99, database.stock());
-                assertEquals(1, database.fences());
-            }
+        Class<?> orders = load(code);
+        try (Database database = new Database("postgresql");
+                App app = appWith(orders, new App(database)).start()) {
+            orders.getMethod("buy", long.class).invoke(app.bean(orders), 1);
+            assertEquals(99, database.stock());
+            assertEquals(1, database.fences());
         }
     }
 }
