@@ -52,11 +52,18 @@ class CancelledRequestsTest {
     private suspend fun assertFreeAfterRandomTimeouts(request: suspend () -> Boolean) {
         val timeouts = AtomicInteger()
         coroutineScope {
-            repeat(16) { caller ->
+            repeat(8) { caller ->
                 launch {
                     val random = Random(caller)
-                    repeat(625) {
-                        withTimeoutOrNull(random.nextLong(1, 30)) { request() } ?: timeouts.incrementAndGet()
+                    // The range adapts to the machine, so that timeouts and grants keep racing.
+                    var longest = 10L
+                    repeat(1250) {
+                        if (withTimeoutOrNull(random.nextLong(longest) + 1) { request() } == null) {
+                            timeouts.incrementAndGet()
+                            longest = minOf(longest + 1, 100)
+                        } else {
+                            longest = maxOf(longest - 3, 1)
+                        }
                     }
                 }
             }

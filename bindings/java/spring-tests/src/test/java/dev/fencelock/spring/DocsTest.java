@@ -17,6 +17,7 @@ import java.time.Duration;
 import java.util.Random;
 import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.BiFunction;
 import java.util.function.Function;
 import java.util.regex.Matcher;
@@ -116,8 +117,12 @@ class DocsTest {
             Mono<Boolean> request =
                     webFlux(client).apply(Mono.delay(Duration.ofMillis(1)).thenReturn(true));
             Random random = new Random(1);
+            // The range adapts to the machine, so that timeouts and grants keep racing.
+            AtomicInteger longest = new AtomicInteger(10);
+            Mono<Boolean> timeout = Mono.fromRunnable(() -> longest.updateAndGet(old -> Math.min(old + 1, 100)));
             long sold = Flux.range(0, 10_000)
-                    .flatMap(any -> request.timeout(Duration.ofMillis(random.nextInt(30)), Mono.empty()), 16)
+                    .flatMap(any -> request.timeout(Duration.ofMillis(random.nextInt(longest.get())), timeout), 8)
+                    .doOnNext(any -> longest.updateAndGet(old -> Math.max(old - 3, 1)))
                     .count()
                     .block();
             awaitState(client, Race.NAME, State.FREE);
