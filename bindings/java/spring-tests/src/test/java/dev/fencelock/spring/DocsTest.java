@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.fencelock.Fencelock;
 import dev.fencelock.LockInfo.State;
+import dev.fencelock.LockLostException;
 import java.io.IOException;
 import java.net.URL;
 import java.net.URLClassLoader;
@@ -14,9 +15,12 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.Paths;
 import java.time.Duration;
+import java.util.Collections;
+import java.util.List;
 import java.util.Random;
 import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.BiFunction;
 import java.util.function.Function;
@@ -29,6 +33,7 @@ import org.junit.jupiter.api.io.TempDir;
 import org.springframework.core.io.DefaultResourceLoader;
 import reactor.core.Disposable;
 import reactor.core.publisher.Flux;
+import reactor.core.publisher.Hooks;
 import reactor.core.publisher.Mono;
 
 /** Compiles and runs the code in the docs. */
@@ -107,12 +112,16 @@ class DocsTest {
             awaitState(client, Race.NAME, State.HELD);
             request.dispose();
             awaitState(client, Race.NAME, State.FREE);
+
+            assertThrows(LockLostException.class, sell.apply(Mono.fromRunnable(client::forceClose))::block);
         }
     }
 
     @Test
     @Tag("slow")
     void g7TheRecipeForWebFluxLeavesTheLockFreeAfterRandomTimeouts() throws Exception {
+        List<Throwable> dropped = new CopyOnWriteArrayList<>();
+        Hooks.onErrorDropped(dropped::add);
         try (Fencelock client = Fencelock.connect(Database.serverUrl("redis") + "?fl.prefix=" + UUID.randomUUID())) {
             Mono<Boolean> request =
                     webFlux(client).apply(Mono.delay(Duration.ofMillis(1)).thenReturn(true));
@@ -127,6 +136,9 @@ class DocsTest {
                     .block();
             awaitState(client, Race.NAME, State.FREE);
             assertTrue(sold > 0 && sold < 10_000, sold + " requests succeeded");
+            assertEquals(Collections.emptyList(), dropped);
+        } finally {
+            Hooks.resetOnErrorDropped();
         }
     }
 
