@@ -86,10 +86,10 @@ impl Client {
         run(self.client.force_release(name)).await
     }
 
-    /// Releases all leases and ends all waits. It isn't named `close`, because uniffi's Kotlin code
-    /// uses that name for freeing this object.
-    pub async fn shutdown(&self) -> std::result::Result<(), FencelockError> {
-        run_detached(self.client.close(false)).await
+    /// Ends all waits, and with `force` also releases all leases. It isn't named `close`, because
+    /// uniffi's Kotlin code uses that name for freeing this object.
+    pub async fn shutdown(&self, force: bool) -> std::result::Result<(), FencelockError> {
+        run_detached(self.client.close(force)).await
     }
 }
 

@@ -187,9 +187,10 @@ extern "system" fn Java_dev_fencelock_Native_close<'l>(
     _: JClass<'l>,
     call_id: jlong,
     handle: jlong,
+    force: bool,
     out: JLongArray<'l>,
 ) -> JByteArray<'l> {
-    begin(&mut env, &out, call_id, |_, _| Ok(get::<OpenClient>(handle)?.close(false)))
+    begin(&mut env, &out, call_id, |_, _| Ok(get::<OpenClient>(handle)?.close(force)))
 }
 
 /// Frees the handle when Java no longer refers to the client. The client's leases keep it alive.

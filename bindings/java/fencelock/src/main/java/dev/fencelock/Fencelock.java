@@ -23,8 +23,8 @@ import java.util.concurrent.locks.ReadWriteLock;
  * }
  * }</pre>
  *
- * <p>The JVM can exit while a client is open or a lease is held. All leases are released after the
- * last shutdown hook, so your own hooks can still unlock.
+ * <p>The JVM can exit while a client is open or a lease is held. The exit releases all leases
+ * after the last shutdown hook, also those of a closed client, so a hook can wait for your work.
  *
  * <p>Warnings, such as a lost lease, go to the {@code java.util.logging} logger {@code
  * dev.fencelock}.
@@ -267,12 +267,12 @@ public final class Fencelock implements AutoCloseable {
                 own.reportIfMissing(info);
             }
             return info.state() != LockInfo.State.FREE;
-        } catch (UnavailableException outage) {
+        } catch (UnavailableException | ClosedException error) {
             // An exception would skip a guarded unlock, and the watchdog would keep the lock forever.
             if (own != null && own.reportHeld()) {
                 return true;
             }
-            throw outage;
+            throw error;
         } finally {
             Cleanable.keepReachable(this);
         }
@@ -349,32 +349,36 @@ public final class Fencelock implements AutoCloseable {
     }
 
     /**
-     * Releases all leases, ends all waits with {@link ClosedException} and closes the connections,
-     * within 500 ms. Closing twice is fine. An interrupt does not stop the closing.
+     * Ends all waits and rejects new requests with {@link ClosedException}, but never takes a lock
+     * from running work. A held lock is still renewed, and its holder can use, re-enter and release
+     * it as before. The connections close after the last lock.
+     *
+     * <p>This logs one warning that names the held locks, and returns within 500 ms without waiting
+     * for them. Closing twice is fine. An interrupt does not stop the closing.
      */
     @Override
     public void close() {
-        closed = true;
-        Call.await((callId, out) -> Native.close(callId, handle, out));
-        holdRegistry.sweep();
+        close(false);
     }
 
     /**
-     * Does the same as {@link #close}, unless this client holds a lock. Use this at a shutdown if work may
-     * still run under a lock. The locks of an open client are released when the JVM exits.
+     * Closes the client like {@link #close}, and releases all its locks, even if their work is still
+     * running. It also works after {@code close}.
      *
-     * @return false if a lock is held; the client then stays open
+     * <p>The holders see their locks as lost, but another holder can enter before they stop. So use
+     * it where no work can be left, such as at the end of a test.
      */
-    public boolean closeIfIdle() {
-        if (!holdRegistry.closeIfIdle()) {
-            return false;
-        }
-        close();
-        return true;
+    public void forceClose() {
+        close(true);
+    }
+
+    private void close(boolean force) {
+        closed = true;
+        Call.await((callId, out) -> Native.close(callId, handle, force, out));
     }
 
     /**
-     * Returns true if {@link #close} was called.
+     * Returns true after {@link #close} or {@link #forceClose}.
      *
      * @return true once the client is closed
      */

@@ -138,7 +138,7 @@ final class HoldRegistry {
                 owned.lease.release(endsBlock);
             } else if (firstRelease && owned.lease.isLost()) {
                 // Reports only a loss. If the lease has ended otherwise, another hold has released
-                // it just now, or the client was closed.
+                // it just now.
                 owned.lease.check();
             }
         }
@@ -148,7 +148,7 @@ final class HoldRegistry {
             try {
                 release(true);
             } catch (ClosedException e) {
-                // It was released when the client was closed.
+                // The exit of the process releases it.
             } catch (UnavailableException e) {
                 Native.LOG.warning(e.getMessage() + "; the release continues in the background");
             }
@@ -217,9 +217,6 @@ final class HoldRegistry {
 
     private int nextSweepSize = MIN_SWEEP_SIZE;
 
-    /** True if the client is about to release all leases, so that no new one may reach the program. */
-    private boolean closed;
-
     /**
      * Returns one more hold if the current thread holds the lock, or else null.
      *
@@ -257,10 +254,6 @@ final class HoldRegistry {
 
     /** Adds the first hold on a new lease. */
     synchronized Hold register(NativeLease lease, boolean forUnlock) {
-        if (closed) {
-            lease.abandon();
-            throw new ClosedException("lock \"" + lease.name + "\": the client is closed");
-        }
         if (leases.size() >= nextSweepSize) {
             sweep();
         }
@@ -324,12 +317,6 @@ final class HoldRegistry {
     synchronized int depth(LockScope scope) {
         OwnedLease owned = ofThisThread(scope);
         return owned == null || !owned.lease.bindsThread() ? 0 : owned.holds.size();
-    }
-
-    /** Rejects all new leases and returns true, unless a lease is held. */
-    synchronized boolean closeIfIdle() {
-        closed = closed || leases.values().stream().noneMatch(owned -> owned.lease.isHeld());
-        return closed;
     }
 
     /** Removes ended leases that no thread is expected to unlock. */

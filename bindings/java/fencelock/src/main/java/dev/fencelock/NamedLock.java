@@ -49,7 +49,7 @@ import javax.sql.DataSource;
  * behind: {@link UnavailableException} if an outage lasts until the timeout, or
  * for 30 s without one; {@link AuthFailedException}, {@link ConflictException}
  * and {@link UnsupportedException} if the backend says so; {@link ClosedException} if the client is
- * closed.
+ * closed, unless the thread already holds the lock.
  */
 public final class NamedLock implements Lock, TransactionRunner {
     /** The core's longest wait. {@link Lock} allows longer waits, which are cut to this one. */
@@ -355,6 +355,7 @@ public final class NamedLock implements Lock, TransactionRunner {
      *
      * @return false if the lock is free
      * @throws UnavailableException if the backend does not reply, unless this thread holds the lock
+     * @throws ClosedException if the client is closed, unless this thread holds the lock
      */
     public boolean isLocked() {
         NativeLease own = client.holdRegistry.lease(scope);

@@ -107,7 +107,7 @@ final class Native {
 
     static native byte[] forceRelease(long callId, long client, byte[] name, long[] out);
 
-    static native byte[] close(long callId, long client, long[] out);
+    static native byte[] close(long callId, long client, boolean force, long[] out);
 
     static native void freeClient(long client);
 

@@ -79,7 +79,7 @@ final class NativeLease {
                 warned = true;
                 Native.LOG.warning("lock \"" + name + "\" (token " + Long.toUnsignedString(token) + ")"
                         + " was acquired and never released, and your program no longer refers to it; it"
-                        + " stays locked until you close the client");
+                        + " stays locked until you call forceClose() or the JVM exits");
             }
         }
     }

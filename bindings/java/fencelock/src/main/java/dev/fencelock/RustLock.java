@@ -22,8 +22,8 @@ import javax.sql.DataSource;
  * {@link #token} along with the write.
  *
  * <p>The garbage collector never releases a lock, because your work may still run. A warning names
- * a lock that your program no longer refers to. The lock stays held until you close the client, or
- * until its {@code maxHold} has passed.
+ * a lock that your program no longer refers to. The lock stays held until its {@code maxHold} has
+ * passed, you call {@link Fencelock#forceClose}, or the JVM exits.
  */
 public final class RustLock implements AutoCloseable, TransactionRunner {
     private final HoldRegistry.Hold hold;

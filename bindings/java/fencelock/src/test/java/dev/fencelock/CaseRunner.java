@@ -38,6 +38,7 @@ final class CaseRunner implements AutoCloseable {
     static {
         STEPS.put("connect", CaseRunner::connect);
         STEPS.put("close", (w, s) -> w.client(s).close());
+        STEPS.put("force_close", (w, s) -> w.client(s).forceClose());
         STEPS.put("lock", CaseRunner::lock);
         STEPS.put("lock_all", CaseRunner::lockAll);
         STEPS.put("acquire", CaseRunner::acquire);
@@ -87,7 +88,7 @@ final class CaseRunner implements AutoCloseable {
 
     @Override
     public void close() {
-        allClients.forEach(Fencelock::close);
+        allClients.forEach(Fencelock::forceClose);
     }
 
     /** Executes a step and checks its outcome. */

@@ -74,7 +74,8 @@ class ClientTest {
     @Test
     void invalidHandlesAreErrors() {
         assertThrows(
-                InvalidArgumentException.class, () -> Call.await((callId, out) -> Native.close(callId, 12345, out)));
+                InvalidArgumentException.class,
+                () -> Call.await((callId, out) -> Native.close(callId, 12345, false, out)));
         assertThrows(
                 InvalidArgumentException.class,
                 () -> Call.await((callId, out) -> Native.acquire(callId, 12345, 1, null, 0, -1, out)));
@@ -120,15 +121,23 @@ class ClientTest {
     }
 
     @Test
-    void onlyAnIdleClientClosesIfIdle() {
-        try (Fencelock client = Fencelock.connect("memory:")) {
-            try (RustLock held = client.acquire("a")) {
-                assertFalse(client.closeIfIdle());
-                assertTrue(held.isHeld());
-                client.acquire("b").release();
-            }
-            assertTrue(client.closeIfIdle());
-            assertThrows(ClosedException.class, () -> client.acquire("a"));
+    void g13AHolderCanReenterAndUnlockAfterTheClose() throws Exception {
+        String url = Support.url("memory", directory);
+        try (Log log = new Log();
+                Fencelock other = Fencelock.connect(url)) {
+            Fencelock client = Fencelock.connect(url);
+            NamedLock lock = client.lock("still-working");
+            lock.lock();
+            client.close();
+            Support.awaitTrue(() -> log.text.indexOf("still-working") >= 0);
+            client.acquire("still-working").close();
+            assertThrows(ClosedException.class, () -> client.acquire("b"));
+            assertEquals(lock.token(), other.inspect("still-working").token());
+            assertTrue(lock.isLocked(), "an exception would skip a guarded unlock");
+            lock.unlock();
+            Support.awaitFree(other, "still-working");
+            assertThrows(ClosedException.class, lock::lock);
+            assertThrows(ClosedException.class, lock::isLocked);
         }
     }
 
@@ -164,7 +173,7 @@ class ClientTest {
 
     @ParameterizedTest
     @MethodSource("dev.fencelock.Support#promptBackends")
-    void closingEndsWaitsAndReleases(String backend) throws Exception {
+    void g13ClosingEndsWaitsAndOnlyAForcedCloseReleases(String backend) throws Exception {
         String url = Support.url(backend, directory);
         try (Fencelock other = Fencelock.connect(url)) {
             Fencelock client = Fencelock.connect(url);
@@ -181,6 +190,11 @@ class ClientTest {
             client.close();
             assertTrue(client.isClosed());
             threads.join(Support.HANG_TIMEOUT);
+            assertEquals(lock.token(), other.inspect("a").token());
+            CompletableFuture<Void> lost = lock.lost();
+            client.forceClose();
+            lost.get(20, TimeUnit.SECONDS);
+            assertThrows(LockLostException.class, lock::unlock);
             Support.awaitFree(other, "a");
             assertThrows(ClosedException.class, () -> client.lock("b").lock());
         }
@@ -192,6 +206,7 @@ class ClientTest {
         String url = Support.url(backend, directory);
         for (int round = 0; round < 5; round++) {
             Fencelock client = Fencelock.connect(url);
+            boolean forces = round % 2 == 0;
             AtomicInteger calls = new AtomicInteger();
             Support.Threads threads = new Support.Threads();
             for (int number = 0; number < 20; number++) {
@@ -203,13 +218,17 @@ class ClientTest {
                         } catch (ClosedException e) {
                             return;
                         } catch (LockLostException e) {
-                            assertTrue(client.isClosed());
+                            assertTrue(forces && client.isClosed());
                         }
                     }
                 });
             }
             Support.awaitTrue(() -> calls.get() > 20);
-            client.close();
+            if (forces) {
+                client.forceClose();
+            } else {
+                client.close();
+            }
             threads.join(Support.HANG_TIMEOUT);
         }
     }
@@ -346,7 +365,7 @@ class ClientTest {
                 return log.text.indexOf("lock \"" + name + "\"") >= 0;
             });
             assertEquals(LockInfo.State.HELD, other.inspect(name).state());
-            client.close();
+            client.forceClose();
             Support.awaitFree(other, name);
         } finally {
             log.close();

@@ -28,7 +28,7 @@ class ConnectionUseTest {
 
     @AfterEach
     void close() {
-        client.close();
+        client.forceClose();
     }
 
     private static DataSource filtered(Shop shop, Filter filter) {

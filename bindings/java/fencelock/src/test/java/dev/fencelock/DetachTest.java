@@ -18,7 +18,7 @@ class DetachTest {
 
     @AfterEach
     void close() {
-        client.close();
+        client.forceClose();
     }
 
     @Test
@@ -44,7 +44,7 @@ class DetachTest {
             assertTrue(lock.tryLock());
             assertEquals(held.token(), lock.token());
             lock.unlock();
-            assertFalse(client.closeIfIdle());
+            assertTrue(held.isHeld());
         }
         assertFalse(lock.isLocked());
     }

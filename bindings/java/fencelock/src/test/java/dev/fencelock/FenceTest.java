@@ -28,7 +28,7 @@ class FenceTest {
 
     @AfterEach
     void close() {
-        client.close();
+        client.forceClose();
     }
 
     private static Connection begin(Shop shop) throws SQLException {

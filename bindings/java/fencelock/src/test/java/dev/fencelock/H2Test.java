@@ -28,8 +28,8 @@ class H2Test {
 
     @AfterEach
     void close() throws Exception {
-        client.close();
-        other.close();
+        client.forceClose();
+        other.forceClose();
         shop.close();
     }
 

@@ -23,7 +23,7 @@ class LostHoldTest {
 
     @AfterEach
     void close() {
-        client.close();
+        client.forceClose();
     }
 
     /** Ends this thread's lease. Only another thread finds out. */

@@ -80,8 +80,8 @@ class ScenarioTest {
     @AfterEach
     void close() throws Exception {
         assertEquals(LockInfo.State.FREE, rival.inspect(NAME).state());
-        client.close();
-        rival.close();
+        client.forceClose();
+        rival.forceClose();
         if (shop != null) {
             shop.close();
         }

@@ -74,8 +74,8 @@ class TransactionBodyTest {
     @AfterEach
     void assertNoLeaksAndClose() throws Exception {
         assertTrue(isFree("outer") && isFree("inner"));
-        client.close();
-        other.close();
+        client.forceClose();
+        other.forceClose();
         if (shop != null) {
             shop.close();
         }

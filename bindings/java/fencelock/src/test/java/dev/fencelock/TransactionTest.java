@@ -41,8 +41,8 @@ class TransactionTest {
     @AfterEach
     void assertNoLeaksAndClose() throws Exception {
         Support.awaitFree(other, "product/1");
-        client.close();
-        other.close();
+        client.forceClose();
+        other.forceClose();
         if (shop != null) {
             shop.close();
         }

@@ -27,8 +27,8 @@ abstract class TwoClients {
         assertFalse(Thread.interrupted());
         // A skipped test has no clients.
         if (other != null) {
-            other.close();
-            client.close();
+            other.forceClose();
+            client.forceClose();
         }
     }
 }

@@ -12,8 +12,8 @@ import kotlinx.coroutines.withContext
  * A client for one backend. It shares its connections, its watchdog and its wake-up channel among
  * all its locks. One client per process is enough, and any thread can call it.
  *
- * The JVM can exit while a client is open or a lease is held. All leases are released after the
- * last shutdown hook.
+ * The JVM can exit while a client is open or a lease is held. The exit releases all leases after
+ * the last shutdown hook, also those of a closed client.
  *
  * Warnings, such as a lost lease, go to `System.getLogger("dev.fencelock")`.
  */
@@ -140,17 +140,33 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
         translateErrors { client.forceRelease(name.requireUtf8("name")) }
 
     /**
-     * Releases all leases and ends all waits, which then fail with [ClosedException]. End your work
-     * first, because a body of [Lock.withLock] continues *without* the lock. You can call this
-     * again. A cancelled coroutine also completes the shutdown.
+     * Ends all waits and rejects new requests with [ClosedException], but never takes a lock from
+     * running work. A held lease is still renewed and works as before, and the connections close
+     * after the last one.
+     *
+     * This logs one warning that names the held locks, and returns within 500 ms without waiting for
+     * them. You can call it again. A cancelled coroutine also completes the shutdown.
      */
-    public suspend fun shutdown(): Unit = withContext(NonCancellable) { translateErrors { client.shutdown() } }
+    public suspend fun shutdown(): Unit = shutdown(force = false)
+
+    private suspend fun shutdown(force: Boolean) =
+        withContext(NonCancellable) { translateErrors { client.shutdown(force) } }
 
     /**
      * Does the same as [shutdown], but blocks the thread. This is for `use`, and for code outside
      * coroutines.
      */
     override fun close(): Unit = runCleanupBlocking { shutdown() }
+
+    /**
+     * Closes the client like [close], and releases all its leases, even if their work is still
+     * running. It also works after `close`, and blocks the thread for up to 500 ms.
+     *
+     * The holders see their leases as lost, which cancels the body of a [Lock.withLock]. Another
+     * holder can enter before they stop, so use this where no work can be left, such as at the end
+     * of a test.
+     */
+    public fun forceClose(): Unit = runCleanupBlocking { shutdown(force = true) }
 
     /** Connects clients. */
     public companion object {

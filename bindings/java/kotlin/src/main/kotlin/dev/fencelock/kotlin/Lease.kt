@@ -19,7 +19,8 @@ import dev.fencelock.kotlin.ffi.Lease as FfiLease
  * write.
  *
  * The garbage collector never releases a lease, because your work may still run. A warning names a
- * lease that your program no longer refers to. That lease ends with `maxHold` or with the client.
+ * lease that your program no longer refers to. That lease only ends with `maxHold`, with
+ * [Fencelock.forceClose], or when the JVM exits.
  */
 public class Lease internal constructor(
     // The client must not be collected before its leases.
@@ -129,7 +130,7 @@ public class Lease internal constructor(
             lease.releaseOnDrop()
             withContext(NonCancellable) { translateErrors { lease.releaseAfterBlock() } }
         } catch (_: ClosedException) {
-            // It was released when the client was closed.
+            // The exit of the process releases it.
         } catch (error: UnavailableException) {
             val message = "${error.message}; the release continues in the background"
             Library.log.log(System.Logger.Level.WARNING, message)

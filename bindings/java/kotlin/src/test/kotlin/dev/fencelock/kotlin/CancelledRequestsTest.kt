@@ -14,14 +14,16 @@ import org.junit.jupiter.api.AfterEach
 import org.junit.jupiter.api.Assertions.assertEquals
 import org.junit.jupiter.api.Assertions.assertTrue
 import org.junit.jupiter.api.Test
+import org.junit.jupiter.api.Timeout
 
 /** Tests that requests with timeouts leave no lock behind, with both jars. */
+@Timeout(300)
 class CancelledRequestsTest {
     private val url = url("redis", Path.of(""))
     private val client = dev.fencelock.Fencelock.connect(url)
 
     @AfterEach
-    fun close() = client.close()
+    fun close() = client.forceClose()
 
     private suspend fun takeOneUnit(token: Long): Boolean {
         delay(1)

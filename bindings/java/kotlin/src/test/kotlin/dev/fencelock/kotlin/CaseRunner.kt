@@ -28,6 +28,7 @@ internal class CaseRunner(backend: String, directory: Path, scope: CoroutineScop
         private val STEPS = mapOf<String, suspend CaseRunner.(JsonNode) -> Unit>(
             "connect" to { connect(it) },
             "close" to { client(it).shutdown() },
+            "force_close" to { client(it).forceClose() },
             "lock" to { lock(it) },
             "lock_all" to { step ->
                 locks[step.name] = client(step).lockAll(step["names"].map(JsonNode::asText), timeout = step.limit)
@@ -142,7 +143,7 @@ internal class CaseRunner(backend: String, directory: Path, scope: CoroutineScop
 
     suspend fun close() {
         backgroundCalls.coroutineContext.job.cancelAndJoin()
-        allClients.forEach { it.shutdown() }
+        allClients.forEach { it.forceClose() }
     }
 
     /** Executes a step and checks its outcome. */

@@ -250,14 +250,14 @@ class LockTest {
     }
 
     @Test
-    fun g7AnUnreachableLeaseStaysHeldUntilItsClientIsClosed() = test {
+    fun g7AnUnreachableLeaseStaysHeldUntilAForcedClose() = test {
         val url = url("redis", directory)
         connected(url) { other ->
             val client = Fencelock.connect(url)
             forget(client)
             collectForLongerThanATtl()
             assertEquals(LockInfo.State.HELD, other.inspect("a").state)
-            client.shutdown()
+            client.forceClose()
             awaitFree(other, "a")
         }
     }
@@ -509,11 +509,29 @@ class LockTest {
         }
         client.shutdown()
         client.close()
-        assertFalse(lease.isHeld)
+        assertTrue(lease.isHeld)
+        lease.release()
         reachable.close()
         assertFails<ClosedException> { client.lock("a").acquire() }
         assertFails<ClosedException> { client.inspect("a") }
         connected(url) { other -> assertEquals(emptyList<LockInfo>(), other.list()) }
+    }
+
+    @Test
+    fun g13OnlyAForcedCloseCancelsABody() = test {
+        with("memory") { client ->
+            var survivedTheClose = false
+            assertFails<LockLostException> {
+                client.lock("a").withLock { lease ->
+                    client.shutdown()
+                    lease.renew()
+                    survivedTheClose = true
+                    client.forceClose()
+                    awaitCancellation()
+                }
+            }
+            assertTrue(survivedTheClose)
+        }
     }
 
     @Test

@@ -38,7 +38,7 @@ internal object Programs {
                     delay(100)
                 }
                 "exit" -> {
-                    GlobalScope.launch { lease.lost() }
+                    GlobalScope.launch { if (lease.lost()) println("lost") }
                     println(System.currentTimeMillis())
                     System.exit(0)
                 }

@@ -70,7 +70,7 @@ internal suspend fun <T> connected(url: String, work: suspend (Fencelock) -> T):
     try {
         return work(client)
     } finally {
-        client.shutdown()
+        client.forceClose()
     }
 }
 

@@ -166,7 +166,7 @@ final class App implements AutoCloseable {
             context.close();
         }
         if (other != null) {
-            other.close();
+            other.forceClose();
         }
     }
 }

@@ -53,8 +53,8 @@ class ShedLockTimesTest {
 
     @AfterEach
     void close() {
-        client.close();
-        other.close();
+        client.forceClose();
+        other.forceClose();
     }
 
     private static LockConfiguration job(Duration atMost, Duration atLeast) {
@@ -118,6 +118,7 @@ class ShedLockTimesTest {
                         .lock(job(TWO_DAYS, atLeast))
                         .get()
                         .unlock();
+                own.forceClose();
             }
             assertFalse(provider.lock(job(HOUR, Duration.ZERO)).isPresent(), atLeast.toString());
             other.forceRelease("job");

@@ -3,13 +3,18 @@ package dev.fencelock.spring;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertNull;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+import static org.junit.jupiter.api.Assertions.fail;
 
+import dev.fencelock.ClosedException;
 import dev.fencelock.Fencelock;
 import dev.fencelock.LockInfo.State;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.Lock;
 import java.util.function.Function;
 import net.javacrumbs.shedlock.core.DefaultLockingTaskExecutor;
@@ -24,10 +29,14 @@ import org.springframework.beans.factory.annotation.Value;
 import org.springframework.boot.SpringApplication;
 import org.springframework.context.annotation.Bean;
 import org.springframework.integration.support.locks.LockRegistry;
+import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.scheduling.concurrent.ThreadPoolTaskExecutor;
+import org.springframework.transaction.annotation.Transactional;
 
 /** Tests that a shutdown never frees the lock of a running method. */
 class ShutdownTest {
+    private static final Duration TTL = Duration.ofSeconds(4);
+
     public static class Jobs {
         @Locked("#{#name}")
         public void run(String name, Runnable work) {
@@ -35,7 +44,15 @@ class ShutdownTest {
         }
     }
 
-    /** An executor that waits for its tasks. Spring creates it before the client, and so destroys it later. */
+    public static class FencedJobs {
+        @Locked(value = "job", fence = true)
+        @Transactional
+        public void run(Runnable work) {
+            work.run();
+        }
+    }
+
+    /** An executor that waits for its tasks. Spring creates it before the client, and so would destroy it later. */
     static class Pool extends ThreadPoolTaskExecutor {
         private static final long serialVersionUID = 1L;
 
@@ -136,16 +153,32 @@ class ShutdownTest {
     }
 
     @Test
-    void aMethodThatOutlastsTheContextKeepsItsLock() {
+    void g13AMethodThatOutlastsTheContextKeepsItsLock() {
         try (App app = new App().beans(Jobs.class).start()) {
             Jobs jobs = app.bean(Jobs.class);
             jobs.run("job", () -> {
                 assertNull(Race.spawn(app.context()::close).join());
+                assertThrows(ClosedException.class, () -> jobs.run("further", () -> fail("it ran")));
                 jobs.run(
-                        "further",
+                        "job",
                         () -> assertEquals(
                                 State.HELD, app.other().inspect("job").state()));
+                assertEquals(State.HELD, app.other().inspect("job").state());
             });
+            assertEquals(State.FREE, app.other().inspect("job").state());
+        }
+    }
+
+    @Test
+    void g13AFencedMethodCommitsAfterTheClientsClose() {
+        try (Database database = new Database("postgresql");
+                App app = new App(database).beans(FencedJobs.class).start()) {
+            FencedJobs jobs = app.bean(FencedJobs.class);
+            jobs.run(() -> {
+                app.bean(Fencelock.class).close();
+                jobs.run(() -> app.bean(JdbcTemplate.class).update("UPDATE product SET stock = 7"));
+            });
+            assertEquals(7, database.stock());
             assertEquals(State.FREE, app.other().inspect("job").state());
         }
     }
@@ -159,39 +192,58 @@ class ShutdownTest {
         }
     }
 
-    /** Holds a lock forever. At a shutdown, it waits for a line after Spring has closed the context. */
+    /**
+     * Runs a job that lasts for three ttls after Spring has closed the client. The shutdown waits for a line
+     * on standard input, so the test decides when the process exits. With "endless", the job never ends.
+     */
     static final class Program {
         private Program() {}
 
         public static void main(String[] arguments) {
             App app = new App().beans(Jobs.class);
-            app.set("fencelock.url=" + arguments[0], "fencelock.ttl=1h", "spring.main.register-shutdown-hook=true");
-            Jobs jobs = app.start().bean(Jobs.class);
-            SpringApplication.getShutdownHandlers().add(() -> {
-                System.out.println("closed");
-                assertNull(Race.errorOf(System.in::read));
-            });
-            jobs.run(arguments[1], () -> {
+            app.set("fencelock.url=" + arguments[0], "spring.main.register-shutdown-hook=true");
+            app.set("fencelock.ttl=" + TTL.toMillis() + "ms").start();
+            Fencelock client = app.bean(Fencelock.class);
+            SpringApplication.getShutdownHandlers().add(() -> assertNull(Race.errorOf(System.in::read)));
+            app.bean(Jobs.class).run(arguments[1], () -> {
                 System.out.println("running");
-                new CompletableFuture<>().join();
+                Race.await("the client's close", client::isClosed);
+                assertNull(Race.errorOf(() -> Thread.sleep(3 * TTL.toMillis())));
+                System.out.println("worked until " + System.currentTimeMillis());
+                if (arguments[2].equals("endless")) {
+                    new CompletableFuture<>().join();
+                }
             });
         }
     }
 
-    @Test
+    @ParameterizedTest
+    @ValueSource(strings = {"finite", "endless"})
     @Tag("slow")
-    void afterASigtermTheLockEndsWithTheProcess() throws Exception {
+    void g13AfterASigtermTheRivalEntersWhenTheWorkOrTheProcessEnds(String job) throws Exception {
         String url = Database.serverUrl("redis");
         String name = UUID.randomUUID().toString();
-        try (Fencelock other = Fencelock.connect(url);
-                Jvm jvm = new Jvm(Jvm.classPath(), Program.class.getName(), url, name)) {
+        try (Fencelock rival = Fencelock.connect(url);
+                Jvm jvm = new Jvm(Jvm.classPath(), Program.class.getName(), url, name, job)) {
             jvm.awaitLine("running");
+            CompletableFuture<Long> entered = rival.lock(name).acquireAsync().thenApply(held -> {
+                long now = System.currentTimeMillis();
+                held.close();
+                return now;
+            });
+            Race.await("the rival's wait", () -> rival.inspect(name).queue().size() == 1);
             jvm.terminate();
-            jvm.awaitLine("closed");
-            assertEquals(State.HELD, other.inspect(name).state());
+            long ended = Long.parseLong(jvm.awaitLine("worked until ").replaceAll("\\D", ""));
+            if (job.equals("endless")) {
+                assertFalse(entered.isDone());
+                ended = System.currentTimeMillis();
+                jvm.process.getOutputStream().close();
+            }
+            // Without a release, the lease would last for two thirds of its ttl or more.
+            long delay = entered.get(60, TimeUnit.SECONDS) - ended;
+            assertTrue(delay >= 0 && delay < TTL.toMillis() * 6 / 10, "the rival entered after " + delay + " ms");
             jvm.process.getOutputStream().close();
             assertEquals(128 + 15, jvm.process.waitFor());
-            assertEquals(State.FREE, other.inspect(name).state());
         }
     }
 }

@@ -10,6 +10,8 @@ import javax.sql.DataSource;
 import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.beans.factory.SmartInitializingSingleton;
 import org.springframework.beans.factory.config.BeanDefinition;
+import org.springframework.beans.factory.config.BeanFactoryPostProcessor;
+import org.springframework.beans.factory.support.DefaultSingletonBeanRegistry;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
 import org.springframework.boot.context.properties.EnableConfigurationProperties;
@@ -36,10 +38,21 @@ public class ClientConfiguration {
         return ClientFactory.connect(properties, context);
     }
 
+    /**
+     * Makes Spring close the clients after its other beans, because an executor may still wait for tasks
+     * that take locks. Spring destroys beans in the reverse order of their first registration, and
+     * replaces each placeholder with the bean's real destroy method.
+     */
     @Bean
     @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
-    static ClientCloser fencelockClientCloser() {
-        return new ClientCloser();
+    static BeanFactoryPostProcessor fencelockDestructionOrder() {
+        return beans -> {
+            for (String name : beans.getBeanNamesForType(Fencelock.class, false, false)) {
+                if (beans instanceof DefaultSingletonBeanRegistry && !beans.containsSingleton(name)) {
+                    ((DefaultSingletonBeanRegistry) beans).registerDisposableBean(name, () -> {});
+                }
+            }
+        };
     }
 
     @Bean
