@@ -15,8 +15,10 @@ import org.junit.jupiter.api.Assertions.assertEquals
 import org.junit.jupiter.api.Assertions.assertTrue
 import org.junit.jupiter.api.Test
 import org.junit.jupiter.api.Timeout
+import org.junit.jupiter.api.parallel.Isolated
 
 /** Tests that requests with timeouts leave no lock behind, with both jars. */
+@Isolated("its load would disturb the tests that have bounds on time")
 @Timeout(300)
 class CancelledRequestsTest {
     private val url = url("redis", Path.of(""))
