@@ -18,7 +18,8 @@ use metrics::{counter, gauge, histogram};
 
 const EXPORT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Exports the stats of the client to the recorder once a second, until you close the client.
+/// Exports the stats of the client to the recorder once a second, until you have closed the client
+/// and its last lease has ended.
 ///
 /// Install the recorder first. The metrics are `fencelock.wait_time` and `fencelock.use_time` in
 /// seconds, `fencelock.pending_requests`, `fencelock.leases`, `fencelock.lost` and
@@ -34,8 +35,9 @@ pub fn install(client: &Client) -> Result<()> {
         loop {
             // Read this first, so that the last round records the final stats.
             let is_closed = client.is_closed();
-            client.stats().iter().for_each(|stats| exporter.record(stats));
-            if is_closed {
+            let groups = client.stats();
+            groups.iter().for_each(|stats| exporter.record(stats));
+            if is_closed && groups.iter().all(|stats| stats.held == 0) {
                 return;
             }
             tokio::time::sleep(EXPORT_INTERVAL).await;

@@ -32,6 +32,8 @@ async fn the_stats_reach_the_recorder_and_each_sample_counts_once() {
     let client = Client::connect("memory:").await.unwrap();
     fencelock_metrics::install(&client).unwrap();
     let lease = client.lock("orders/42").unwrap().acquire().await.unwrap();
+    // The lease outlives the close, so the export must too.
+    client.close().await;
     let mut found = HashMap::new();
     while found.get("fencelock.leases orders") != Some(&vec![1.0]) {
         tokio::time::sleep(Duration::from_millis(100)).await;
@@ -43,7 +45,6 @@ async fn the_stats_reach_the_recorder_and_each_sample_counts_once() {
         tokio::time::sleep(Duration::from_millis(100)).await;
         read(&snapshotter, &mut found);
     }
-    client.close().await;
     assert_eq!(found["fencelock.wait_time orders acquired"].len(), 1, "{found:?}");
     assert_eq!(found["fencelock.use_time orders"].len(), 1, "{found:?}");
     assert_eq!(found["fencelock.lost orders expired"], [0.0]);
