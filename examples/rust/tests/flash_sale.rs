@@ -4,7 +4,7 @@ use std::process::Command;
 
 #[test]
 #[ignore = "slow: make test-core"]
-fn only_the_transaction_sells_every_unit_once_slow() {
+fn the_lock_sells_every_unit_once_and_only_the_fence_survives_freezes_slow() {
     let output = Command::new(env!("CARGO_BIN_EXE_flash_sale"))
         .env_remove("FENCELOCK_URL")
         .output()
@@ -15,10 +15,13 @@ fn only_the_transaction_sells_every_unit_once_slow() {
         .lines()
         .filter_map(|line| line.split_once(" sold: ")?.0.split_whitespace().last()?.parse().ok())
         .collect();
-    let [no_lock, plain_lock, transaction] = sold[..] else { panic!("{printed}") };
-    assert!(no_lock > 200 && plain_lock > 200, "{printed}");
-    assert_eq!(transaction, 200);
-    assert!(printed.ends_with("every unit once, 0 left in stock\n"), "{printed}");
+    let [no_lock, lock, lock_with_freezes, fence] = sold[..] else { panic!("{printed}") };
+    assert!(no_lock > 200 && lock_with_freezes > 200, "{printed}");
+    assert_eq!((lock, fence), (200, 200));
+    // Only the numbers of the rows that oversell differ from run to run.
+    let words = |line: &str| line.replace(|c: char| c.is_ascii_digit() || c == ' ', "");
+    let readme = words(include_str!("../../../README.md"));
+    assert!(printed.lines().all(|line| readme.contains(&words(line))), "{printed}");
 }
 
 #[test]

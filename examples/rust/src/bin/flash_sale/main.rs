@@ -1,5 +1,4 @@
-//! Sells out a product three times: without a lock, with a plain lock, and with a fence in the
-//! database. The fence keeps other workers out until the commit.
+//! Sells out a product four times, to show what a lock prevents, and what only the fence prevents.
 
 mod sale;
 mod shop;
@@ -12,14 +11,14 @@ use std::process::ExitCode;
 
 use pico_args::Arguments;
 
-use crate::sale::Sale;
-use crate::worker::Protection;
+use crate::sale::{FREEZE_DURATION, Sale, WORKERS};
+use crate::worker::{FREEZE_INTERVAL, SHORT_TTL, Scenario};
 
 type AnyError = Box<dyn Error + Send + Sync>;
 
 const HELP: &str = "\
-Sells out a product three times, to eight workers that all want it at once. Some workers pause for longer
-than their lock lasts, and some are killed while they hold it.
+Sells out a product to eight workers that all want it at once: without a lock, with a lock, with a lock
+whose holders freeze beyond their ttl, and with the fence under the same freezes.
 
 Usage: flash_sale [OPTIONS]
 
@@ -39,8 +38,8 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs one worker process of a sale, or all three sales. Returns true if the last sale sold every
-/// unit exactly once.
+/// Runs one worker process of a sale, or all four sales. Returns true if the lock and the fence
+/// have kept their promises.
 fn run(mut arguments: Arguments) -> Result<bool, AnyError> {
     if arguments.contains(["-h", "--help"]) {
         print!("{HELP}");
@@ -56,20 +55,32 @@ fn run(mut arguments: Arguments) -> Result<bool, AnyError> {
         return Err(format!("unknown argument {unknown:?}; --help lists the options").into());
     }
 
+    let place = match url.as_deref() {
+        None => "files of this machine",
+        Some(url) if url.starts_with("file") => "files of this machine",
+        Some(url) if url.starts_with("mongodb") => "MongoDB",
+        Some(url) if url.starts_with("zookeeper") => "ZooKeeper",
+        Some(url) if url.starts_with("redis") => "Redis",
+        Some(_) => return Err("the workers need a file, redis, mongodb or zookeeper URL".into()),
+    };
+
+    let (freeze, ttl) = (FREEZE_DURATION.as_millis(), SHORT_TTL.as_millis());
     println!(
-        "{stock} units, 8 workers. Some pause for longer than their lock lasts, some get killed.\n"
+        "{WORKERS} processes sell {stock} units. The lock is kept in {place}.\n\
+         Staged: each purchase waits 1 ms between reading and writing the stock.\n\
+         In the last two rows, 1 in {FREEZE_INTERVAL} freezes there for {freeze} ms, with a ttl of {ttl} ms.\n"
     );
-    let mut is_exact = false;
-    for protection in Protection::ALL {
-        let (sold, left) = Sale::new(protection, stock, url.as_deref())?.run()?;
-        is_exact = sold == stock && left == 0;
-        let result = match (sold + left).cmp(&stock) {
-            Ordering::Greater => format!("{} too many", sold + left - stock),
-            Ordering::Less => format!("{} missing", stock - sold - left),
-            Ordering::Equal if is_exact => "every unit once".to_owned(),
-            Ordering::Equal => "not sold out".to_owned(),
+    let mut has_succeeded = true;
+    for scenario in Scenario::ALL {
+        let (sold, left) = Sale::new(scenario, stock, url.as_deref())?.run()?;
+        let is_exact = sold == stock && left == 0;
+        has_succeeded &= is_exact || !scenario.must_be_exact();
+        let result = match sold.cmp(&stock) {
+            Ordering::Greater => format!("{} too many", sold - stock),
+            _ if is_exact => "every unit once".to_owned(),
+            _ => format!("{left} left in stock"),
         };
-        println!("{:<20} {sold:>5} sold: {result}, {left} left in stock", protection.title());
+        println!("{:<26} {sold:>5} sold: {result}", scenario.title());
     }
-    Ok(is_exact)
+    Ok(has_succeeded)
 }

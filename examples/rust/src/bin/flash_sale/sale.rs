@@ -1,4 +1,4 @@
-//! One sale: starts the workers, and pauses or kills some of them.
+//! One sale: starts the workers, and freezes them when they ask for it.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdin, Command, Stdio};
@@ -9,30 +9,24 @@ use tempfile::TempDir;
 
 use crate::AnyError;
 use crate::shop::Shop;
-use crate::worker::Protection;
+use crate::worker::Scenario;
 
-const WORKERS: usize = 8;
-
-/// The length of a pause. The lock doesn't last that long without renewal.
-const PAUSE_DURATION: Duration = Duration::from_millis(300);
+pub(crate) const WORKERS: usize = 8;
+pub(crate) const FREEZE_DURATION: Duration = Duration::from_millis(300);
 
 pub(crate) struct Sale {
-    protection: Protection,
+    scenario: Scenario,
     url: String,
     /// The shop's database, and the lock if it's kept in files.
     folder: TempDir,
 }
 
 impl Sale {
-    pub(crate) fn new(
-        protection: Protection,
-        stock: u64,
-        url: Option<&str>,
-    ) -> Result<Self, AnyError> {
+    pub(crate) fn new(scenario: Scenario, stock: u64, url: Option<&str>) -> Result<Self, AnyError> {
         let folder = tempfile::tempdir()?;
         Shop::create(folder.path(), stock)?;
         let files = || format!("file://{}", folder.path().join("locks").display());
-        Ok(Sale { protection, url: url.map_or_else(files, str::to_owned), folder })
+        Ok(Sale { scenario, url: url.map_or_else(files, str::to_owned), folder })
     }
 
     /// Returns how many units were sold, and how many are left.
@@ -44,46 +38,36 @@ impl Sale {
         Shop::open(self.folder.path())?.audit()
     }
 
-    /// Keeps a worker running until the product is sold out, and replaces killed workers.
+    /// Runs one worker until the product is sold out. Each line of its output asks for a freeze.
     fn supervise(&self) -> Result<(), AnyError> {
-        while !self.apply_faults(&mut self.start()?)? {}
-        Ok(())
+        let mut worker = self.start()?;
+        let (input, output) = (worker.stdin.take(), worker.stdout.take());
+        let (mut input, output) = (input.ok_or("no pipe")?, output.ok_or("no pipe")?);
+        for line in BufReader::new(output).lines() {
+            line?;
+            freeze(&worker, &mut input)?;
+        }
+        match worker.wait()? {
+            status if status.success() => Ok(()),
+            status => Err(format!("a worker failed: {status}").into()),
+        }
     }
 
     fn start(&self) -> Result<Child, AnyError> {
         Ok(Command::new(std::env::current_exe()?)
-            .args(["worker", self.protection.name()])
+            .args(["worker", self.scenario.title()])
             .arg(self.folder.path())
             .env("FENCELOCK_URL", &self.url) // not an argument: it may hold a password
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()?)
     }
-
-    /// Pauses or kills a worker at the worst moment, when the worker asks for it. Returns true if
-    /// the worker ended by itself.
-    fn apply_faults(&self, worker: &mut Child) -> Result<bool, AnyError> {
-        let (input, output) = (worker.stdin.take(), worker.stdout.take());
-        let (mut input, output) = (input.ok_or("no pipe")?, output.ok_or("no pipe")?);
-        let mut was_killed = false;
-        for line in BufReader::new(output).lines() {
-            match line?.as_str() {
-                "pause" => pause(worker, &mut input)?,
-                _ => was_killed = worker.kill().map(|()| true)?,
-            }
-        }
-        let status = worker.wait()?;
-        if !status.success() && !was_killed {
-            return Err(format!("a worker failed: {status}").into());
-        }
-        Ok(!was_killed)
-    }
 }
 
-/// Pauses the whole process, including the renewal of its lock.
-fn pause(worker: &Child, input: &mut ChildStdin) -> Result<(), AnyError> {
+/// Freezes the whole process, including its watchdog, as a suspended virtual machine would.
+fn freeze(worker: &Child, input: &mut ChildStdin) -> Result<(), AnyError> {
     set_paused(worker, true)?;
-    thread::sleep(PAUSE_DURATION);
+    thread::sleep(FREEZE_DURATION);
     set_paused(worker, false)?;
     Ok(writeln!(input)?)
 }

@@ -5,6 +5,7 @@
 use std::hash::{BuildHasher, RandomState};
 use std::io::{Write, stdin, stdout};
 use std::path::PathBuf;
+use std::thread;
 use std::time::Duration;
 
 use fencelock::blocking::{Client, Lease};
@@ -14,57 +15,68 @@ use pico_args::Arguments;
 use crate::AnyError;
 use crate::shop::{Shop, sell, stock};
 
-/// The time until the lock expires without renewal.
-const TTL: Duration = Duration::from_millis(200);
+/// The ttl of workers that freeze. It is short, so that a short freeze outlasts it.
+pub(crate) const SHORT_TTL: Duration = Duration::from_millis(200);
+/// The average number of purchases for each freeze.
+pub(crate) const FREEZE_INTERVAL: u64 = 20;
 
-/// The protection of the stock against concurrent workers.
+/// The protection and the faults of one sale.
 #[derive(Clone, Copy, PartialEq)]
-pub(crate) enum Protection {
+pub(crate) enum Scenario {
     NoLock,
-    PlainLock,
-    Transaction,
+    Lock,
+    LockWithFreezes,
+    FenceWithFreezes,
 }
 
-impl Protection {
-    pub(crate) const ALL: [Protection; 3] =
-        [Protection::NoLock, Protection::PlainLock, Protection::Transaction];
-
-    pub(crate) fn name(self) -> &'static str {
-        ["no-lock", "plain-lock", "transaction"][self as usize]
-    }
+impl Scenario {
+    pub(crate) const ALL: [Self; 4] =
+        [Self::NoLock, Self::Lock, Self::LockWithFreezes, Self::FenceWithFreezes];
 
     pub(crate) fn title(self) -> &'static str {
-        ["no lock", "a plain lock", "lock and transaction"][self as usize]
+        ["no lock", "a lock", "a lock, workers freeze", "the fence, workers freeze"][self as usize]
+    }
+
+    pub(crate) fn must_be_exact(self) -> bool {
+        matches!(self, Self::Lock | Self::FenceWithFreezes)
     }
 }
 
 /// Runs a worker process.
 pub(crate) fn run(mut arguments: Arguments) -> Result<(), AnyError> {
-    let name: String = arguments.free_from_str()?;
+    let title: String = arguments.free_from_str()?;
     let folder: PathBuf = arguments.free_from_str()?;
-    let protection = Protection::ALL
-        .into_iter()
-        .find(|protection| protection.name() == name)
-        .ok_or("unknown protection")?;
+    let scenario =
+        Scenario::ALL.into_iter().find(|it| it.title() == title).ok_or("unknown sale")?;
     let shop = Shop::open(&folder)?;
     let client = Client::from_env()?;
-    let lock = client.lock_with("product/123", LockOptions::new().ttl(TTL))?;
+    let lock = client.lock("product/123")?;
+    let short_lock = client.lock_with("product/123", LockOptions::new().ttl(SHORT_TTL))?;
     let retry = |error| retry_if_lost(error, &client);
-    while match protection {
-        Protection::NoLock => buy(&shop, None)?,
-        Protection::PlainLock => lock.with(|_| buy(&shop, None)).or_else(retry)?,
-        Protection::Transaction => lock.with(|lease| buy(&shop, Some(lease))).or_else(retry)?,
+    while match scenario {
+        Scenario::NoLock => buy(&shop, None, pay)?,
+        Scenario::Lock => lock.with(|_| buy(&shop, None, pay))?,
+        Scenario::LockWithFreezes => {
+            short_lock.with(|_| buy(&shop, None, pay_or_freeze)).or_else(retry)?
+        }
+        Scenario::FenceWithFreezes => {
+            short_lock.with(|lease| buy(&shop, Some(lease), pay_or_freeze)).or_else(retry)?
+        }
     } {}
     Ok(())
 }
 
 /// Buys one unit. Returns false if the product is sold out.
-fn buy(shop: &Shop, lease: Option<&Lease>) -> Result<bool, AnyError> {
-    let stock = shop.transaction(lease, stock)?;
-    inject_fault()?;
+fn buy(
+    shop: &Shop,
+    fence: Option<&Lease>,
+    pay: fn() -> Result<(), AnyError>,
+) -> Result<bool, AnyError> {
+    let stock = shop.transaction(fence, stock)?;
     if stock > 0 {
-        // With a lease, this fails with `Lost` if another worker has been in between.
-        shop.transaction(lease, |transaction| sell(transaction, stock - 1))?;
+        pay()?;
+        // With the fence, this fails with `Lost` if another worker has been in between.
+        shop.transaction(fence, |transaction| sell(transaction, stock - 1))?;
     }
     Ok(stock > 0)
 }
@@ -79,14 +91,17 @@ fn retry_if_lost(error: AnyError, client: &Client) -> Result<bool, AnyError> {
     }
 }
 
-/// Sometimes asks to be paused or killed right here, after reading the stock and before writing it.
-fn inject_fault() -> Result<(), AnyError> {
-    let fault = match RandomState::new().hash_one(0) % 40 {
-        0 | 1 => "pause",
-        2 => "kill",
-        _ => return Ok(()),
-    };
-    writeln!(stdout(), "{fault}")?;
-    stdin().read_line(&mut String::new())?;
+/// Stands for the work between reading the stock and writing it.
+fn pay() -> Result<(), AnyError> {
+    thread::sleep(Duration::from_millis(1));
     Ok(())
+}
+
+/// Pays, but sometimes asks to be frozen first, at this worst possible moment.
+fn pay_or_freeze() -> Result<(), AnyError> {
+    if RandomState::new().hash_one(0).is_multiple_of(FREEZE_INTERVAL) {
+        writeln!(stdout(), "freeze")?;
+        stdin().read_line(&mut String::new())?;
+    }
+    pay()
 }
