@@ -70,10 +70,10 @@ def classes(tmp_path_factory: pytest.TempPathFactory) -> str:
     return path
 
 
-def run(path: str, program: str, *arguments: str) -> list[str]:
+def run(path: str, program: str, *arguments: str, heap: str = "256m") -> list[str]:
     """Returns the output of the program, which must succeed and log nothing but lost leases."""
     # The program only lives for seconds, so a quick start matters more than speed.
-    options = ["-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]
+    options = [f"-Xmx{heap}", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]
     options += ["-XX:+IgnoreUnrecognizedVMOptions", "--enable-native-access=ALL-UNNAMED"]
     options += ["-Dhazelcast.logging.type=none"]
     ended = subprocess.run(
@@ -113,3 +113,11 @@ def test_g1_shedlock_is_replaced_in_two_releases(classes: str) -> None:
 
 def test_g1_curator_is_replaced_in_one_release(classes: str) -> None:
     assert run(classes, "CuratorPage", ZOOKEEPER, f"/{NAME}") == ["lost: 0"]
+
+
+def test_g2_a_collection_longer_than_the_ttl_costs_no_lock(classes: str) -> None:
+    """The README's reason for a native core: its watchdog runs while the JVM stands still."""
+    assert run(classes, "LongCollection", REDIS, f"{NAME}-pause", heap="3g") == [
+        "fencelock kept its lock: true",
+        "Redisson kept its lock: false",
+    ]
