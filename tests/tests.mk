@@ -64,7 +64,7 @@ endif
 needs = $(if $(BUILT),,testkit $(1))
 
 # Builds a binding for the tests: unoptimised, and apart from the builds that the README installs.
-dev-% test-% chaos chaos-sales soak: export FENCELOCK_NODE_MODULE := test.node
+dev-% test-% examples chaos chaos-sales soak: export FENCELOCK_NODE_MODULE := test.node
 dev-%:
 	@$(MAKE) $* PROFILE=dev PREFIX=$(DEV_PREFIX) MVN_GOAL=package
 
@@ -192,8 +192,12 @@ test-languages: $(call needs,dev-python dev-node dev-java dev-c dev-cli interop)
 	FENCELOCK_TEST_BUILT=$(DEV_OUT) $(WITH_BACKENDS) $(PYTEST) tests/e2e/languages tests/e2e/interop
 
 test-examples: tools-c tools-packages $(call needs,dev-python dev-node dev-java dev-c interop) ## each example, on each backend
-	cargo build $(CRATES) --bin flash_sale --bin order_code
+	cargo build $(CRATES) --bin counter --bin flash_sale --bin order_code
 	$(WITH_POSTGRESQL) $(PYTEST) tests/e2e/examples
+
+examples: export FENCELOCK_URL := $(or $(URL),$(FENCELOCK_URL))
+examples: tools-c $(call needs,dev-python dev-node dev-java dev-c) ## four languages count under one lock, on their own Redis or on URL=mongodb://...
+	@$(if $(FENCELOCK_URL),,$(SERVERS) redis) $(VENV)/python tests/e2e/examples/together.py
 
 # `test-c` leaves a sanitized library in the target folder, so this step builds the C library again.
 test-packages: tools-c tools-packages $(call needs,$(BUILDS)) ## each package is installed in an empty folder and used

@@ -10,7 +10,7 @@ import org.springframework.web.bind.annotation.PathVariable;
 import org.springframework.web.bind.annotation.RequestMapping;
 import org.springframework.web.bind.annotation.RestController;
 
-/** The two endpoints of the shop. */
+/** The endpoints for products. */
 @RestController
 @RequestMapping("/product")
 public class ProductController {

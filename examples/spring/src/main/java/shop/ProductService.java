@@ -8,7 +8,7 @@ import org.springframework.jdbc.core.simple.JdbcClient;
 import org.springframework.stereotype.Service;
 import org.springframework.transaction.annotation.Transactional;
 
-/** Sells products. This file is the example. */
+/** Sells products under the fence, which protects the stock even if an instance freezes. */
 @Service
 public class ProductService {
     private final JdbcClient shop;

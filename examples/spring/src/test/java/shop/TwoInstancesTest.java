@@ -15,6 +15,7 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.TreeMap;
+import java.util.TreeSet;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
 import java.util.regex.Matcher;
@@ -26,6 +27,7 @@ import org.junit.jupiter.api.io.TempDir;
 class TwoInstancesTest {
     private static final int STOCK = 100;
     private static final int BUYERS = 200;
+    private static final int INVOICES = 50;
     private static final Pattern PORT = Pattern.compile("Tomcat started on port (\\d+)");
 
     private final HttpClient http =
@@ -90,6 +92,23 @@ class TwoInstancesTest {
         everyUnitIsSoldOnce("jdbc:sqlite:" + folder.resolve("shop.db") + "?busy_timeout=20000");
     }
 
+    private void invoiceNumbersHaveNoGapsOrDuplicates(int[] ports) throws Exception {
+        List<CompletableFuture<HttpResponse<String>>> requests = new ArrayList<>();
+        for (int invoice = 0; invoice < INVOICES; invoice++) {
+            URI uri = URI.create("http://127.0.0.1:" + ports[invoice % 2] + "/invoice");
+            HttpRequest request = HttpRequest.newBuilder(uri)
+                    .POST(HttpRequest.BodyPublishers.noBody())
+                    .build();
+            requests.add(http.sendAsync(request, HttpResponse.BodyHandlers.ofString()));
+        }
+        TreeSet<Integer> numbers = new TreeSet<>();
+        for (CompletableFuture<HttpResponse<String>> request : requests) {
+            numbers.add(Integer.valueOf(request.get(90, TimeUnit.SECONDS).body()));
+        }
+        assertEquals(INVOICES, numbers.size());
+        assertEquals(INVOICES - 1, numbers.last() - numbers.first());
+    }
+
     private void everyUnitIsSoldOnce(String database) throws Exception {
         String product = "p" + System.nanoTime();
         List<Process> instances = new ArrayList<>();
@@ -127,6 +146,7 @@ class TwoInstancesTest {
             assertEquals(
                     "Product " + product + ": 100 in all, 0 left",
                     get(ports[1], "/product/" + product).get().body());
+            invoiceNumbersHaveNoGapsOrDuplicates(ports);
         } finally {
             for (Process instance : instances) {
                 instance.destroy();

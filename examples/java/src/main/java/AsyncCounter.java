@@ -1,0 +1,41 @@
+import dev.fencelock.Fencelock;
+import dev.fencelock.NamedLock;
+import dev.fencelock.RustLock;
+import java.io.IOException;
+import java.io.UncheckedIOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.nio.file.Paths;
+import java.time.Duration;
+import java.util.concurrent.CompletableFuture;
+
+/** Does the same as Counter with futures, so that the wait for the lock blocks no thread. */
+public class AsyncCounter {
+    private static final Path COUNTER = Paths.get("counter.txt");
+
+    public static void main(String[] arguments) {
+        try (Fencelock client = Fencelock.connect()) {
+            int share = count(client.lock("counter"), 0).join();
+            System.out.println("Java with futures counted " + share);
+        }
+    }
+
+    private static CompletableFuture<Integer> count(NamedLock lock, int share) {
+        return lock.acquireAsync(Duration.ofSeconds(60))
+                .thenApplyAsync(AsyncCounter::incrementAndRelease)
+                .thenComposeAsync(more -> more ? count(lock, share + 1) : CompletableFuture.completedFuture(share));
+    }
+
+    /** Returns false once the count is complete. */
+    private static boolean incrementAndRelease(RustLock held) {
+        try (RustLock l = held) {
+            int count = Files.exists(COUNTER) ? Integer.parseInt(new String(Files.readAllBytes(COUNTER))) : 0;
+            if (count < 1000) {
+                Files.write(COUNTER, String.valueOf(count + 1).getBytes());
+            }
+            return count < 1000;
+        } catch (IOException error) {
+            throw new UncheckedIOException(error);
+        }
+    }
+}
