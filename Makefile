@@ -32,7 +32,7 @@ help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-17s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 demo: export FENCELOCK_URL := $(or $(URL),$(FENCELOCK_URL))
-demo: tools-rust ## three flash sales: no lock, a plain lock, a transaction. make demo URL=redis://127.0.0.1/
+demo: tools-rust ## four flash sales: no lock, a lock, frozen workers, the fence. make demo URL=redis://127.0.0.1/
 	cargo run $(LOCKED) -p fencelock-examples --bin flash_sale --no-default-features \
 		$(foreach feature,redis mongodb zookeeper,$(if $(filter $(feature)%,$(FENCELOCK_URL)),--features fencelock/$(feature)))
 
@@ -165,6 +165,7 @@ docs: tools-java dev-python $(NODE_MODULES) ## the reference of each language, b
 
 pictures: dev-python dev-cli ## draw the pictures of the pages
 	$(VENV)/python tests/scripts/draw_top.py
+	$(VENV)/python tests/scripts/draw_speed.py
 
 site: tools-rust $(NODE_MODULES) .venv/.ready ## the pages as a website with search, below target/site
 	$(call cargo-tool,mdbook,0.5.4,--no-default-features --features search)

@@ -71,7 +71,10 @@ for table in $tables; do
 		failed+=" $table"
 	elif [[ ! $quick ]]; then
 		tests/scripts/publish.py "$table" <"$out/$table.md"
-		if [[ $table == speed ]]; then cp $out/speed.svg core/docs/; fi
+		if [[ $table == speed ]]; then
+			tests/scripts/publish.py languages <$out/languages.md
+			tests/scripts/draw_speed.py
+		fi
 	fi
 	echo "$table took $SECONDS s"
 done

@@ -3,7 +3,6 @@
 //!
 //! A new section needs a function in `sections`, a variant of [`Section`], and a line in `run.sh`.
 
-mod chart;
 mod comparison;
 mod driver;
 mod rust_driver;

@@ -1,4 +1,4 @@
-//! fencelock next to other locks, its peers: the speed table and its picture in `results.md`.
+//! fencelock next to other locks, its peers: the tables of speed in `results.md`.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -7,7 +7,6 @@ use std::path::Path;
 use anyhow::{Context, Result, bail};
 
 use super::server_url;
-use crate::chart;
 use crate::comparison::{Turns, speed_row};
 use crate::driver::Language::{self, C, Java, Node, Python, Rust};
 use crate::driver::{Driver, handovers};
@@ -33,7 +32,7 @@ pub(crate) async fn python_handover(rounds: u32) -> Result<String> {
     Ok(speed_row("Python, handover between 2 processes", fencelock, "redis-py's Lock", redis_py))
 }
 
-/// Also draws `speed.svg` in the folder `out`.
+/// Also writes the median of each lock to `languages.md` in the folder `out`.
 pub(crate) async fn languages(rounds: u32, out: &Path) -> Result<String> {
     const SUBJECTS: [Subject; 13] = [
         ("Rust", Rust, "fencelock"),
@@ -59,9 +58,11 @@ pub(crate) async fn languages(rounds: u32, out: &Path) -> Result<String> {
     ];
     let results = free_lock(&server_url("REDIS")?, SUBJECTS, rounds).await?;
 
-    let series = results.each_ref().map(|(title, turns)| (*title, turns.samples()));
-    let title = "Acquire and release of a free lock, from each language";
-    std::fs::write(out.join("speed.svg"), chart::quantiles(title, "µs per cycle", &series))?;
+    let mut medians = "| A free lock on Redis | Median time |\n|---|--:|\n".to_owned();
+    for (title, turns) in &results {
+        medians += &format!("| {title} | {:.0} µs |\n", turns.samples().median());
+    }
+    std::fs::write(out.join("languages.md"), medians)?;
 
     let turns_of = |title: &str| {
         let result = results.iter().find(|(candidate, _)| *candidate == title);
