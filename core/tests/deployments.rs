@@ -20,6 +20,8 @@ mod deployments {
     mod redis;
     #[cfg(all(feature = "mongodb", feature = "redis", feature = "zookeeper"))]
     mod rotation;
+    #[cfg(all(feature = "mongodb", feature = "redis", feature = "zookeeper"))]
+    mod slow;
     #[cfg(feature = "zookeeper")]
     mod zookeeper;
 }

@@ -25,7 +25,7 @@
 //! | `safety` | deadlines against the servers' expiries, limits of holders, rising tokens |
 //! | `database` | no unit is sold twice, and `transaction` reports the true result |
 //! | `liveness` | in a calm: no failure, a full ttl, prompt handovers in order |
-//! | `outages` | a short outage loses no lease, and fails no call |
+//! | `outages` | a short outage or a slow server loses no lease, and fails no call |
 //! | `scenarios` | short timeouts, dead and slow waiters, a majority that forgets a lease |
 //! | `travel` | at most one resume succeeds |
 //! | `cohorts` | the limits of a cohort, and the wait of a lone caller |

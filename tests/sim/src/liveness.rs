@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::cohorts;
 use crate::executor::{Process, Time};
+use crate::outages::SLOW_GRANT;
 use crate::plan::Topology;
 use crate::workload::{Call, CallKind, FOREVER, Outcome};
 use crate::world::World;
@@ -139,7 +140,8 @@ impl Phase<'_> {
         {
             occupations.push((time, time + LOST_REQUEST));
         }
-        for outage in self.world.outages.borrow().iter() {
+        let outages = self.world.outages.borrow();
+        for outage in outages.iter().filter(|outage| outage.is_total()) {
             // A lost lease stays on the servers until it expires.
             let plan = &self.world.plan;
             let expiry = plan.longest_ttl() * outage.may_end_lease(plan.ttl).into();
@@ -156,8 +158,9 @@ impl Phase<'_> {
         let limit = if self.is_quorum() { MAX_BACKOFF + self.prompt * 4 } else { self.prompt };
         let mut free_since = call.began;
         for (start, end) in occupations.into_iter().filter(|(start, _)| *start <= call.returned) {
+            let is_slow = outages.iter().any(|outage| outage.is_slow_between(free_since, start));
             assert!(
-                start <= free_since + limit,
+                start <= free_since + if is_slow { SLOW_GRANT } else { limit },
                 "liveness: {name:?} was free from {free_since:?} to {start:?} while #{} waited",
                 call.id
             );

@@ -33,6 +33,8 @@ struct Network {
 pub(crate) struct Link {
     /// The longest delay in one direction. Each packet takes between half of it and all of it.
     delay: Duration,
+    /// The additional time that the server needs for each reply.
+    lag: Duration,
     cut_until: Time,
     connections: Vec<Connection>,
 }
@@ -51,6 +53,7 @@ pub(crate) struct Pipe(Arc<Mutex<PipeState>>);
 #[derive(Default)]
 struct PipeState {
     delay: Duration,
+    lag: Duration,
     /// The packets and their times of arrival. An empty packet is the end of the stream.
     packets: VecDeque<(Time, Vec<u8>)>,
     stalled_until: Time,
@@ -93,6 +96,7 @@ pub(crate) async fn connect(server: usize) -> io::Result<Socket> {
     let connection = Connection { requests: new_pipe(), replies: new_pipe() };
     with_link(client, server, |link| {
         connection.stall_until(link.cut_until);
+        connection.replies.state().lag = link.lag;
         link.connections.push(connection.clone());
     });
     let Connection { requests, replies } = connection;
@@ -105,6 +109,7 @@ pub(crate) fn with_link<T>(client: Process, server: usize, work: impl FnOnce(&mu
     NETWORK.with_borrow_mut(|Network { max_delay, links, .. }| {
         let link = links.entry((client, server)).or_insert_with(|| Link {
             delay: if chance(0.4) { *max_delay / 20 } else { *max_delay },
+            lag: Duration::ZERO,
             cut_until: Time::ZERO,
             connections: Vec::new(),
         });
@@ -124,6 +129,12 @@ impl Link {
             requests.state().delay = delay;
             replies.state().delay = delay;
         }
+    }
+
+    /// Makes each later reply take this much longer, also on new connections.
+    pub(crate) fn set_lag(&mut self, lag: Duration) {
+        self.lag = lag;
+        self.connections.iter().for_each(|connection| connection.replies.state().lag = lag);
     }
 
     /// Holds back all data and all new connections until `time`.
@@ -167,7 +178,7 @@ impl Pipe {
         let mut pipe = self.state();
         if !pipe.is_closed {
             pipe.is_closed = bytes.is_empty();
-            let arrival = now() + pipe.delay / 2 + up_to(pipe.delay / 2);
+            let arrival = now() + pipe.lag + pipe.delay / 2 + up_to(pipe.delay / 2);
             pipe.push(arrival, bytes);
         }
     }

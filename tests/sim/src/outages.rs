@@ -1,7 +1,8 @@
-//! Outages that lose no data, one at a time, and the two promises about them:
+//! Outages that lose no data, one at a time, and the promises about them:
 //!
 //! - An outage shorter than half the ttl loses no lease.
 //! - An outage that ends well before the caller's timeout fails no call.
+//! - A slow server loses no lease with the default ttl, and fails no call that has enough time.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -24,6 +25,13 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 /// The round trips from a new connection to a sentinel until a replica has confirmed a new script.
 const RECONNECT_ROUND_TRIPS: u32 = 12;
+/// The default of the option `ttl`.
+const DEFAULT_TTL: Duration = Duration::from_secs(30);
+/// The longest time that a slow server takes for a reply.
+const SLOW_REPLY: Duration = Duration::from_secs(3);
+/// The time in which a slow server grants a free lock. That covers a script that isn't cached, a
+/// missed claim, and a second turn in the queue.
+pub(crate) const SLOW_GRANT: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
@@ -39,6 +47,8 @@ enum Kind {
     Restart,
     /// The primary dies or freezes, and Sentinel promotes a replica that has all data.
     Failover,
+    /// Each reply of the primary is late, also in the handshake of a new connection.
+    Slow,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -52,7 +62,17 @@ pub(crate) struct Outage {
 impl Outage {
     /// Returns true if the outage is too long for a lease with this ttl.
     pub(crate) fn may_end_lease(&self, ttl: Duration) -> bool {
-        self.end - self.start >= ttl / 2
+        self.kind != Kind::Slow && self.end - self.start >= ttl / 2
+    }
+
+    /// Returns true if the server was slow at some time from `start` to `end`.
+    pub(crate) fn is_slow_between(&self, start: Time, end: Time) -> bool {
+        self.kind == Kind::Slow && self.start <= end && start <= self.end + SLOW_REPLY
+    }
+
+    /// Returns true if the server serves no request for the whole outage.
+    pub(crate) fn is_total(&self) -> bool {
+        self.kind != Kind::Slow
     }
 
     /// Returns true if a connection from before a cut may have been silent until now.
@@ -76,6 +96,8 @@ pub(crate) async fn inject(world: &Rc<World>) -> Outage {
     let has_failover = plan.topology == Topology::Sentinel && chance(0.3);
     let kind = if has_failover {
         Failover
+    } else if plan.topology != Topology::Quorum && plan.ttl >= DEFAULT_TTL && chance(0.3) {
+        Slow
     } else {
         pick(&[Stall, Cut, Reset, CloseIdle, Freeze, Restart])
     };
@@ -83,6 +105,7 @@ pub(crate) async fn inject(world: &Rc<World>) -> Outage {
     let longest = plan.ttl.mul_f64(0.499) - reconnect;
     let duration = match kind {
         Reset | CloseIdle => Duration::ZERO,
+        Slow => up_to(plan.ttl * 4),
         _ => pick(&[longest, longest, up_to(longest), up_to(RETRY_LIMIT * 3 / 2)]),
     };
     // With Sentinel, it takes over half a second to replace all dead connections. For a shorter
@@ -113,6 +136,17 @@ pub(crate) async fn inject(world: &Rc<World>) -> Outage {
         // A quorum always restarts the same server, because that server then stays out for long.
         Restart => faults::restart(world, primary, Fault::Restart, duration).await,
         Failover => fail_over(world, end).await,
+        Slow => {
+            let set_lag = |lag| {
+                for client in &clients {
+                    network::with_link(*client, primary, |link| link.set_lag(lag));
+                }
+            };
+            let slowest = SLOW_REPLY - plan.round_trip;
+            set_lag(pick(&[slowest, slowest - up_to(slowest / 2)]));
+            sleep_until(end).await;
+            set_lag(Duration::ZERO);
+        }
     }
     sleep_until(end + duration.min(MAX_BACKOFF * 2) + plan.ttl + plan.prompt()).await;
     outage
@@ -159,6 +193,12 @@ pub(crate) fn check_failed_acquire(world: &World, call: &Call, error: &Error) {
     if is_short && has_waited && world.outages.borrow().iter().any(Outage::may_delay_replies) {
         return;
     }
+    // Each further name of a lock only gets the rest of the timeout.
+    let is_hurried = call.timeout.is_some_and(|t| t < SLOW_GRANT || call.names.len() > 1);
+    let was_slow = |outage: &Outage| outage.is_slow_between(call.began, now());
+    if (is_short || is_hurried) && world.outages.borrow().iter().any(was_slow) {
+        return;
+    }
     let limit = |outage: &Outage| match (call.kind, call.timeout) {
         (CallKind::Try, _) => call.began + REQUEST_TIMEOUT.min(call.ttl / 3),
         (_, Some(timeout)) => call.began + timeout.mul_f64(0.99),
@@ -181,7 +221,8 @@ pub(crate) fn check_failure(
     if is_unknown && last.may_end_lease(world.plan.ttl) && !last.ends_well_before(now()) {
         return;
     }
-    let is_cause = |outage: &Outage| !outage.ends_well_before(limit(outage).max(now()));
+    let is_cause =
+        |outage: &Outage| outage.is_total() && !outage.ends_well_before(limit(outage).max(now()));
     assert!(
         outages.iter().any(is_cause),
         "failed call: {call} had time until {:?}, but failed after {last:?}: {error}",

@@ -1,6 +1,7 @@
 //! A MongoDB replica set.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use mongodb::bson::oid::ObjectId;
 use mongodb::bson::{Document, doc};
@@ -38,6 +39,15 @@ impl MongoReplicaSet {
 
     /// Starts three members on a network that a test can partition.
     pub fn start_with_network() -> Self {
+        Self::spawn_with_network().initiate()
+    }
+
+    /// Starts three members on such a network, with the default election timeout of 10 s.
+    pub fn start_with_network_and_default_times() -> Self {
+        Self::spawn_with_network().initiate_with(doc! {})
+    }
+
+    fn spawn_with_network() -> Self {
         let mut set = Self::spawn(3, false);
         let network = set.network.insert(Network::new());
         let ports: Vec<_> = set.members.iter().map(MongoServer::port).collect();
@@ -49,7 +59,7 @@ impl MongoReplicaSet {
             set.hosts[n] =
                 network.route_with_hook(listen(), None, n, member.port(), find_sender.clone());
         }
-        set.initiate()
+        set
     }
 
     /// Starts a set that keeps its primary on a busy machine, where a late member isn't dead.
@@ -163,6 +173,31 @@ impl MongoReplicaSet {
         self.primary_after(primary)
     }
 
+    /// Makes all secondaries apply each write this much later, which delays all majority writes.
+    pub fn delay_secondaries(&self, delay: Duration) {
+        let primary = self.primary();
+        let mut reply = self.members[primary].admin(doc! { "replSetGetConfig": 1 });
+        let config = reply.get_document_mut("config").unwrap();
+        config.insert("version", config.get_i32("version").unwrap() + 1);
+        for (n, member) in config.get_array_mut("members").unwrap().iter_mut().enumerate() {
+            let member = member.as_document_mut().unwrap();
+            // MongoDB 5 has renamed the option.
+            let names = ["secondaryDelaySecs", "slaveDelay"];
+            let option = names.into_iter().find(|name| member.contains_key(name)).unwrap();
+            if n != primary {
+                member.extend(doc! { "priority": 0, option: delay.as_secs() as i64 });
+            }
+        }
+        self.members[primary].admin(doc! { "replSetReconfig": config.clone(), "force": true });
+        wait_for("a slow majority write", || {
+            let start = std::time::Instant::now();
+            let concern = doc! { "w": "majority" };
+            let write = doc! { "insert": "writes", "documents": [{}], "writeConcern": concern };
+            let _ = self.members[primary].try_admin(write);
+            (start.elapsed() > delay / 2).then_some(())
+        });
+    }
+
     /// Cuts the primary off from the other members, and returns the old and the new primary.
     pub fn isolate_primary(&self) -> (usize, usize) {
         let primary = self.primary();
@@ -172,7 +207,7 @@ impl MongoReplicaSet {
 
     /// Returns the network between the members. Its partitions don't affect clients.
     pub fn network(&self) -> &Network {
-        self.network.as_ref().expect("only `start_with_network` creates a network")
+        self.network.as_ref().expect("the set was started without a network")
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use fencelock_testkit::mongodb::MongoReplicaSet;
 use fencelock_testkit::process::wait_for;
-use fencelock_testkit::proxy::Proxy;
+use fencelock_testkit::proxy::{Direction, Fault, Proxy};
 use fencelock_testkit::redis::{RedisSentinel, RedisServer};
 use fencelock_testkit::zookeeper::ZooKeeperEnsemble;
 
@@ -21,7 +21,8 @@ pub(crate) fn serve_single(backend: &str) -> ExitCode {
             ["close", seconds] => {
                 proxy.close_idle_connections(Duration::from_secs(seconds.parse().unwrap()))
             }
-            other => panic!("unknown request {other:?}; expected freeze, thaw or close SECONDS"),
+            ["delay", ms] => proxy.inject(Direction::Replies, Fault::Delay(millis(ms))),
+            other => panic!("unknown request {other:?}; expected freeze, thaw, close or delay"),
         })
     };
     match backend {
@@ -67,13 +68,21 @@ fn serve_sentinel() -> ExitCode {
 }
 
 fn serve_replica_set() -> ExitCode {
-    let mut set = MongoReplicaSet::start_with_default_times(3);
-    serve(&set.url(), |request| {
-        assert_eq!(request, ["kill"], "unknown request");
-        let old = set.primary();
-        set.members[old].kill();
-        set.primary_after(old);
+    let mut set = MongoReplicaSet::start_with_network_and_default_times();
+    serve(&set.url(), |request| match request {
+        ["kill"] => {
+            let old = set.primary();
+            set.members[old].kill();
+            set.primary_after(old);
+        }
+        ["isolate"] => _ = set.isolate_primary(),
+        ["lag", ms] => set.delay_secondaries(millis(ms)),
+        other => panic!("unknown request {other:?}; expected kill, isolate or lag MILLISECONDS"),
     })
+}
+
+fn millis(text: &str) -> Duration {
+    Duration::from_millis(text.parse().expect("milliseconds"))
 }
 
 fn serve_ensemble() -> ExitCode {

@@ -35,9 +35,11 @@ serve  Starts a server for one test, and prints its URL. Each input line is a re
        the reply is `ok`. The server ends when the input closes.
        Redis takes `freeze` and `thaw`. The proxy stands in front of the Redis at this port, and
        takes `delay MILLISECONDS`, `cut` and `heal`.
-       A single server takes `freeze`, `thaw`, and `close SECONDS` for connections that idle so long.
+       A single server takes `freeze`, `thaw`, `delay MILLISECONDS` for its replies, and
+       `close SECONDS` for connections that idle so long.
        Replicated servers have their default election times. `kill` ends the leader, and waits for
-       the next one. ZooKeeper's leader can also `freeze`, and Sentinel takes `set OPTION VALUE`.";
+       the next one. ZooKeeper's leader can also `freeze`, and Sentinel takes `set OPTION VALUE`.
+       MongoDB takes `isolate` for its primary, and `lag MILLISECONDS` for its secondaries.";
 
 fn main() -> ExitCode {
     std::panic::set_hook(Box::new(|panic| {
