@@ -309,9 +309,9 @@ impl Client {
     async fn read<T>(&self, request: impl Fn(&dyn Backend) -> ReplyFuture<T>) -> Result<T> {
         let inner = self.handle.inner()?;
         inner.check_usable()?;
-        let timeout = inner.settings.request_timeout;
-        let until = Instant::now().plus(timeout);
-        let retry = Retry { timeout, max_timeout: timeout, until, lease: None };
+        let settings = &inner.settings;
+        let until = Instant::now().plus(settings.request_timeout);
+        let retry = Retry { timeout: settings.retry_interval(), settings, until, lease: None };
         inner.call(retry.run(|| request(&*inner.backend))).await
     }
 }

@@ -195,12 +195,12 @@ impl Lease {
         self.0.release(RETRY_TIME).await
     }
 
-    /// Releases the lock like [`release`](Lease::release), but only waits for one request timeout.
+    /// Releases the lock like [`release`](Lease::release), but only waits for 2 s by default.
     ///
     /// The end of a block only logs `Unavailable`, so an outage needn't delay the block's result.
     #[doc(hidden)]
     pub async fn release_after_block(&self) -> Result<()> {
-        self.0.release(self.0.client.settings.request_timeout).await
+        self.0.release(self.0.client.settings.retry_interval()).await
     }
 
     /// Stops the renewals, and returns a string for [`Client::resume`](crate::Client::resume).

@@ -289,7 +289,7 @@ pub fn check_timeout(timeout: Option<Duration>) -> Result<()> {
 /// | option | in the URL | default | allowed |
 /// |---|---|---|---|
 /// | `connect_timeout` | `fl.connect_timeout_ms` | 5 s | 1 ms to 1 h |
-/// | `request_timeout` | `fl.request_timeout_ms` | 2 s | 1 ms to 1 h |
+/// | `request_timeout` | `fl.request_timeout_ms` | 2 s; 10 s on MongoDB | 1 ms to 1 h |
 /// | `prefix` (Redis) | `fl.prefix` | `fencelock:` | no NUL; no braces or one cluster hash tag |
 /// | `collection` (MongoDB) | `fl.collection` | `fencelock.locks` | `database.collection` |
 /// | `root` (ZooKeeper) | `fl.root` | `/fencelock` | an absolute path, below the URL's chroot |
@@ -368,8 +368,8 @@ impl ClientOptions {
         self
     }
 
-    /// Sets the timeout for one request. If a lock's ttl is shorter, the ttl is the timeout for
-    /// that lock's requests.
+    /// Sets the time that the server gets for a reply, which limits a try. Calls with more time
+    /// repeat their request, and still accept a late reply.
     #[must_use]
     pub fn request_timeout(mut self, timeout: Duration) -> Self {
         self.request_timeout = Some(timeout);

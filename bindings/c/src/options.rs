@@ -128,9 +128,9 @@ pub extern "C" fn fencelock_client_options_set_connect_timeout_ms(
     });
 }
 
-/// Sets the timeout of one request. A request for a lock never takes longer than its ttl.
+/// Sets the timeout of one request, and so of a try. Calls with more time repeat their request.
 ///
-/// @param request_timeout_ms Milliseconds; default 2000, allowed 1 to 3600000.
+/// @param request_timeout_ms Milliseconds; default 2000 (MongoDB: 10000), allowed 1 to 3600000.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_client_options_set_request_timeout_ms(
     options: *mut fencelock_client_options,

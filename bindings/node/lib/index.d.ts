@@ -13,7 +13,7 @@ export const version: string
 export interface ClientOptions {
   /** The limit for making the first connection: 1 ms to 1 h, default 5000. */
   connectTimeout?: number
-  /** The limit for one request: 1 ms to 1 h, default 2000. */
+  /** The limit for one request: 1 ms to 1 h, default 2000, or 10000 on MongoDB. */
   requestTimeout?: number
   /**
    * `true` = `connect` returns at once, and the first request connects. Use it for services that

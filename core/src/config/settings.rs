@@ -14,6 +14,9 @@ const CLIENT_TIMEOUT_RANGE: std::ops::RangeInclusive<Duration> =
     Duration::from_millis(1)..=Duration::from_secs(3600);
 /// The default ignores the URL's database, so that one name is one lock for all services.
 const DEFAULT_COLLECTION: &str = "fencelock.locks";
+/// The default `request_timeout`. MongoDB's is longer, because its writes wait for replication.
+const DEFAULT_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+const DEFAULT_MONGODB_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_REPLICAS: u32 = 100;
 /// The minimum for the `longest_ttl` option. With a smaller value, a Redis quorum server that loses
 /// its data twice could issue the same token again.
@@ -50,6 +53,18 @@ impl BackendKind {
     /// Only backends that write to a majority's disks need a limit.
     pub(crate) fn request_slots(self) -> Option<u16> {
         matches!(self, BackendKind::MongoDb | BackendKind::ZooKeeper).then_some(32)
+    }
+
+    /// Returns the most attempts of one request whose replies a call awaits at the same time.
+    ///
+    /// Redis gets only two, because a much later reply may come from a primary that a failover has
+    /// replaced. The attempts of a quorum would undo each other's votes.
+    pub(crate) fn attempts_in_flight(self) -> u32 {
+        match self {
+            BackendKind::MongoDb | BackendKind::ZooKeeper => 5,
+            BackendKind::Redis => 2,
+            BackendKind::Quorum | BackendKind::File | BackendKind::Memory => 1,
+        }
     }
 
     /// Returns true if each exclusive grant reserves a block of tokens, as a cohort needs.
@@ -171,7 +186,10 @@ impl ClientOptions {
             backend_kind,
             longest_ttl,
             connect_timeout: self.connect_timeout.unwrap_or(Duration::from_secs(5)),
-            request_timeout: self.request_timeout.unwrap_or(Duration::from_secs(2)),
+            request_timeout: self.request_timeout.unwrap_or(match backend_kind {
+                MongoDb => DEFAULT_MONGODB_REQUEST_TIMEOUT,
+                _ => DEFAULT_REQUEST_TIMEOUT,
+            }),
             prefix: self.prefix.unwrap_or_else(|| "fencelock:".to_owned()),
             collection: self.collection.unwrap_or_else(|| DEFAULT_COLLECTION.to_owned()),
             root: self.root.unwrap_or_else(|| "/fencelock".to_owned()),
@@ -226,6 +244,23 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
+    /// Returns the longest time for which a request stays unanswered before it is sent again. That
+    /// is 2 s by default on every backend, so MongoDB's longer timeout doesn't prolong an outage.
+    pub(crate) fn retry_interval(&self) -> Duration {
+        let timeout = self.request_timeout;
+        match self.backend_kind {
+            kind @ BackendKind::MongoDb => {
+                (timeout / kind.attempts_in_flight()).max(DEFAULT_REQUEST_TIMEOUT).min(timeout)
+            }
+            _ => timeout,
+        }
+    }
+
+    /// Returns the time for which the reply to an attempt counts, although others have followed.
+    pub(crate) fn late_reply_timeout(&self) -> Duration {
+        self.retry_interval() * self.backend_kind.attempts_in_flight()
+    }
+
     /// Validates the ttl and rounds it down to whole milliseconds.
     ///
     /// Backends store milliseconds, so an unrounded ttl could put the local deadline after the

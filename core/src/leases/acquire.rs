@@ -165,7 +165,7 @@ impl LockSpec {
                 metadata: "".into(),
                 missed_claim: false,
             });
-            let request_timeout = client.settings.request_timeout;
+            let request_timeout = client.settings.retry_interval();
             let entries = [None, None];
             Withdrawal { waiter, in_flight: None, tombstone: false, request_timeout, entries }
                 .run_in_background(client);

@@ -102,7 +102,7 @@ impl ClientInner {
             backend.clone(),
             tasks.clone(),
             alarm,
-            settings.request_timeout,
+            settings.late_reply_timeout(),
         ));
         Ok(Arc::new(ClientInner {
             backend,

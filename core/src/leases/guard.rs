@@ -80,10 +80,11 @@ impl LeaseGuard {
         let ttl = self.client.settings.check_ttl(ttl);
         let ttl = ttl.map_err(|e| e.for_lock(&self.leases.first().waiter.name))?;
         self.check()?;
-        let (first, timeout) = (self.leases.first(), self.client.settings.request_timeout);
+        let (first, settings) = (self.leases.first(), &self.client.settings);
         let until = self.leases.deadline().min(Instant::now().plus(RETRY_TIME));
-        let retry = Retry { timeout, max_timeout: timeout, until, lease: Some(first) };
-        let result = self.client.call(retry.run(|| self.renew_once(ttl))).await;
+        let retry =
+            Retry { timeout: settings.retry_interval(), settings, until, lease: Some(first) };
+        let result = self.client.call(retry.run(|| Box::pin(self.renew_once(ttl)))).await;
         self.check().and(result.map_err(|e| e.for_lock(&first.waiter.name)))
     }
 

@@ -3,6 +3,7 @@
 //! The `protocol` module makes the decisions. This module sends the requests and runs the timers.
 
 pub(crate) mod acquire;
+mod attempts;
 pub(crate) mod client_handle;
 pub(crate) mod client_inner;
 pub(crate) mod close;

@@ -147,9 +147,9 @@ fn release_with_retries(
 async fn send_release(client: &ClientInner, held: &HeldLease) -> Result<ReleaseReply> {
     // The attempts continue past the deadline for one request timeout. Without a reply, the
     // caller can't tell if the lease was still held.
-    let max_timeout = client.settings.request_timeout;
-    let until = held.deadline().max(Instant::now()).plus(max_timeout);
-    let retry = Retry { timeout: held.request_timeout, max_timeout, until, lease: Some(held) };
+    let settings = &client.settings;
+    let until = held.deadline().max(Instant::now()).plus(settings.request_timeout);
+    let retry = Retry { timeout: held.request_timeout, settings, until, lease: Some(held) };
     let HeldLease { ref waiter, token, needs_tombstone, .. } = *held;
     let send = || match held.remaining_cooldown(Instant::now()) {
         Duration::ZERO => client.backend.release(waiter, Some(token), needs_tombstone),
@@ -197,9 +197,9 @@ impl Withdrawal {
             };
             let tombstone = tombstone || !has_reply;
             // An unanswered request may have taken the lock, which would then stay for a whole ttl.
-            let max_timeout = client.settings.request_timeout;
-            let until = Instant::now().plus(waiter.ttl.min(RETRY_TIME).max(max_timeout));
-            let retry = Retry { timeout, max_timeout, until, lease: None };
+            let settings = &client.settings;
+            let until = Instant::now().plus(waiter.ttl.min(RETRY_TIME).max(settings.request_timeout));
+            let retry = Retry { timeout, settings, until, lease: None };
             let reply = retry.run(|| client.backend.release(&waiter, None, tombstone)).await;
             client.registry.unregister(waiter.owner);
             reply.map_err(|e| e.for_lock(&waiter.name))

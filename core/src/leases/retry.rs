@@ -2,17 +2,20 @@
 
 use std::time::Duration;
 
+use super::attempts::Attempts;
 use super::held_lease::HeldLease;
+use crate::config::settings::Settings;
 use crate::error::{Error, Result};
 use crate::protocol::owner::OwnerId;
 use crate::protocol::timing::{INITIAL_BACKOFF, MAX_BACKOFF};
-use crate::runtime::clock::{Instant, sleep, with_timeout};
+use crate::runtime::clock::{Instant, timeout, with_timeout};
 
 /// The limits for the attempts of one request, which must be safe to repeat (guarantee G8).
 pub(crate) struct Retry<'a> {
-    /// The timeout of the first attempt. It doubles after each attempt without a reply.
+    /// The timeout of the first attempt. It doubles after each attempt without a reply, up to the
+    /// retry interval.
     pub(crate) timeout: Duration,
-    pub(crate) max_timeout: Duration,
+    pub(crate) settings: &'a Settings,
     /// The instant at which the last attempt ends.
     pub(crate) until: Instant,
     /// The lease that the request should reach before its deadline.
@@ -23,15 +26,18 @@ impl Retry<'_> {
     /// Calls `send` until the backend replies, an error is permanent, or the time is over.
     pub(crate) async fn run<T, F>(mut self, mut send: impl FnMut() -> F) -> Result<T>
     where
-        F: Future<Output = Result<T>>,
+        F: Future<Output = Result<T>> + Unpin,
     {
         let (started, mut backoff) = (Instant::now(), INITIAL_BACKOFF);
+        let mut attempts = Attempts::new(self.settings);
         loop {
-            let error = match with_timeout(self.next_timeout(), send()).await {
-                Some(Err(error)) if error.is_transient() => error,
-                Some(result) => return result,
+            attempts.push(Instant::now(), send());
+            let error = match with_timeout(self.next_timeout(), attempts.next_reply()).await {
+                Some((_, Err(error))) if error.is_transient() => error,
+                Some((_, result)) => return result,
                 None => {
-                    self.timeout = (self.timeout * 2).min(self.max_timeout);
+                    attempts.time_out(Instant::now());
+                    self.timeout = (self.timeout * 2).min(self.settings.retry_interval());
                     Error::no_reply(started.until(Instant::now()))
                 }
             };
@@ -39,7 +45,10 @@ impl Retry<'_> {
                 return Err(error);
             }
             let delay = backoff.min(self.next_timeout() / 4);
-            sleep(delay - OwnerId::random().jitter(delay / 2)).await;
+            let delay = delay - OwnerId::random().jitter(delay / 2);
+            if let Ok((_, late_result)) = timeout(delay, attempts.next_reply()).await {
+                return late_result;
+            }
             backoff = (backoff * 2).min(MAX_BACKOFF);
         }
     }

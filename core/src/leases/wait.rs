@@ -1,7 +1,7 @@
 //! Waits for one name: first in the local queue, and then on the backend. The [`WaitMachine`]
 //! decides, and this module sends the requests and runs the timers.
 
-use std::future::{Future, pending};
+use std::future::Future;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -10,6 +10,7 @@ use futures_util::future::join;
 use tokio::sync::oneshot;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
+use super::attempts::Attempts;
 use super::client_inner::ClientInner;
 use super::counters::{Counters, LossReason};
 use super::guard::LeaseGuard;
@@ -82,6 +83,7 @@ impl<'a> Acquire<'a> {
             has_connected: !client.settings.lazy || client.backend.has_connected(),
             connect_timeout: client.settings.connect_timeout,
             request_timeout: client.settings.request_timeout,
+            retry_interval: client.settings.retry_interval(),
         };
         let wait = WaitMachine::new(config, mode, now);
         let cohort_key = (!options.fair && client.settings.backend_kind.reserves_token_blocks())
@@ -243,8 +245,8 @@ struct Waiter<'a, 'b> {
     acquire: &'a mut Acquire<'b>,
     request: Arc<LockRequest>,
     inbox: Arc<Inbox>,
-    /// The acquire request whose reply is pending.
-    in_flight: Option<ReplyFuture<AcquireReply>>,
+    /// The acquire requests whose replies are pending.
+    in_flight: Attempts<ReplyFuture<AcquireReply>>,
     /// True once the waiter has a lease or has started to leave the queue, so `drop` has nothing to
     /// clean up.
     is_settled: bool,
@@ -268,7 +270,8 @@ impl<'a, 'b> Waiter<'a, 'b> {
             missed_claim: acquire.has_restarted,
         });
         let inbox = acquire.client.registry.add_waiter(request.owner);
-        Waiter { acquire, request, inbox, in_flight: None, is_settled: false }
+        let in_flight = Attempts::new(&acquire.client.settings);
+        Waiter { acquire, request, inbox, in_flight, is_settled: false }
     }
 
     async fn run(
@@ -296,10 +299,11 @@ impl<'a, 'b> Waiter<'a, 'b> {
                     let stage = if wait.is_queued() { Stage::Queued } else { Stage::Unanswered };
                     slot.iter().chain([&*entry]).for_each(|entry| entry.update(stage, until, now));
                     if let Some(mode) = to_send {
-                        self.in_flight = Some(match self.acquire.resumes {
+                        let attempt = match self.acquire.resumes {
                             Some(lease) => client.backend.transfer(lease, &self.request),
                             None => client.backend.acquire(&self.request, mode),
-                        });
+                        };
+                        self.in_flight.push(now, attempt);
                     }
                     event = self.next_event(until, cancelled.as_mut()).await;
                 }
@@ -366,20 +370,16 @@ impl<'a, 'b> Waiter<'a, 'b> {
         until: Instant,
         cancelled: Pin<&mut impl Future<Output = ()>>,
     ) -> Event {
-        let next_reply = async {
-            match &mut self.in_flight {
-                Some(reply) => reply.await,
-                None => pending().await,
-            }
-        };
         tokio::select! {
             biased;
-            reply = next_reply => {
-                self.in_flight = None;
+            (late, reply) = self.in_flight.next_reply() => {
                 if matches!(reply, Ok(AcquireReply::Queued(_))) {
                     self.acquire.fetch_holder_trace();
                 }
-                Event::Reply(reply)
+                match late {
+                    Some(sent) => Event::LateReply(sent, reply),
+                    None => Event::Reply(reply),
+                }
             }
             notification = self.inbox.next() => Event::Notification(notification),
             () = cancelled => Event::Cancelled,
@@ -429,7 +429,7 @@ impl<'a, 'b> Waiter<'a, 'b> {
         }
         Some(Withdrawal {
             waiter: self.request.clone(),
-            in_flight: self.in_flight.take(),
+            in_flight: self.in_flight.take_newest(),
             tombstone: wait.leftover() == Leftover::Unanswered,
             request_timeout: wait.request_timeout(),
             entries: [None, None],

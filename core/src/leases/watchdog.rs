@@ -31,7 +31,7 @@ pub(super) async fn run(
     backend: Arc<dyn Backend>,
     tasks: TaskTracker,
     mut alarm: Alarm,
-    request_timeout: Duration,
+    reply_timeout: Duration,
 ) {
     let mut in_flight: FuturesUnordered<PendingRequest> = FuturesUnordered::new();
     loop {
@@ -56,11 +56,11 @@ pub(super) async fn run(
         }
         let due = registry.entries().take_due_leases(Instant::now());
         for batch in batches_by_shard(&*backend, due.renew) {
-            in_flight.push(send_renewals(&*backend, batch, request_timeout));
+            in_flight.push(send_renewals(&*backend, batch, reply_timeout));
         }
         for held in due.lost {
             log_loss(&held);
-            let release = release_lost_lease(&*backend, &held, request_timeout);
+            let release = release_lost_lease(&*backend, &held, reply_timeout);
             in_flight.push(Box::pin(tasks.track_future(release)));
         }
     }

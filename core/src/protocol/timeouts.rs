@@ -116,15 +116,19 @@ impl Timeouts {
         if now < self.end() {
             return None;
         }
-        let WaitConfig { ref name, timeout, request_timeout, .. } = self.config;
+        let WaitConfig { ref name, timeout, retry_interval, .. } = self.config;
         let timed_out = Error::timeout(name, timeout.unwrap_or_default());
         // After a longer outage, the last reply no longer shows that the lock is busy.
-        let is_brief = |outage: &Outage| outage.start.until(now) < request_timeout.min(RETRY_TIME);
+        let is_brief = |outage: &Outage| outage.start.until(now) < retry_interval.min(RETRY_TIME);
         Some(match (self.unanswered_since, self.outage.take()) {
             (None, None) => timed_out,
             (None, Some(outage)) if is_brief(&outage) => timed_out.with_source(outage.last_error),
             (_, Some(outage)) => outage.last_error.for_lock(name),
-            (Some(since), None) => Error::no_reply(since.until(now)).for_lock(name),
+            (Some(since), None) => {
+                let error = Error::no_reply(since.until(now));
+                Error::unavailable(format!("{error}; if it is only slow, raise request_timeout"))
+                    .for_lock(name)
+            }
         })
     }
 }

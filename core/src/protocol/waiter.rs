@@ -39,22 +39,24 @@ pub(crate) struct WaitConfig {
     /// False until a lazy client has reached its backend.
     pub(crate) has_connected: bool,
     pub(crate) connect_timeout: Duration,
-    /// The upper bound for the timeout of one request.
+    /// The time that the backend gets for its first reply, however short `timeout` is.
     pub(crate) request_timeout: Duration,
+    /// The upper bound for the time after which an unanswered request is repeated.
+    pub(crate) retry_interval: Duration,
 }
 
 impl WaitConfig {
     /// Returns the timeout of the first request. That is the maximum if no time remains for another.
     fn initial_request_timeout(&self) -> Duration {
         match self.timeout {
-            Some(timeout) if timeout <= self.request_timeout => self.max_request_timeout(),
-            _ => self.schedule.request_timeout(self.ttl, self.request_timeout),
+            Some(timeout) if timeout <= self.retry_interval => self.max_request_timeout(),
+            _ => self.schedule.request_timeout(self.ttl, self.retry_interval),
         }
     }
 
     /// A grant that took longer than the ttl to arrive would already have expired.
     fn max_request_timeout(&self) -> Duration {
-        self.ttl.min(self.request_timeout)
+        self.ttl.min(self.retry_interval)
     }
 }
 
@@ -68,6 +70,9 @@ pub(crate) enum Event {
     Started { jitter: f64 },
     /// The backend replied to the request in flight.
     Reply(Result<AcquireReply>),
+    /// The backend replied to an earlier request, which was sent at this instant. The waiter stops
+    /// waiting for the request in flight, whose reply is then late too.
+    LateReply(Instant, Result<AcquireReply>),
     /// The backend pushed a notification.
     Notification(Notification),
     /// The timer of [`Action::Wait`] fired.
@@ -257,6 +262,13 @@ impl WaitMachine {
             }
             Event::Reply(Ok(reply)) => self.on_reply(reply, now),
             Event::Reply(Err(error)) => self.on_error(error, now),
+            Event::LateReply(sent, reply) => {
+                self.owner.in_flight = Some((self.first_mode, sent));
+                match reply {
+                    Ok(reply) => self.on_reply(reply, now),
+                    Err(error) => self.on_error(error, now),
+                }
+            }
             Event::Notification(Notification::Changed) => {
                 self.owner.must_poll = true;
                 None

@@ -28,7 +28,7 @@ class ClientOptions(TypedDict, total=False):
     connect_timeout: float | timedelta | None
     """The limit for connecting, and for an acquire that never gets a reply. Default 5."""
     request_timeout: float | timedelta | None
-    """The limit for one request. Default 2."""
+    """The limit for one request. Default 2, or 10 on MongoDB."""
     lazy: bool | None
     """True: ``connect`` returns at once, and the first request connects. Use it for a service that
     starts before its server."""

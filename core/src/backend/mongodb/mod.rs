@@ -139,7 +139,7 @@ impl MongoDb {
     ) -> Self {
         let client = ClientId::random();
         let request_timeout = settings.request_timeout;
-        let monitor = LockMonitor::new(store.clone(), events, client, request_timeout);
+        let monitor = LockMonitor::new(store.clone(), events, client, settings.retry_interval());
         let inner = Arc::new(MongoDbInner {
             store,
             client,
@@ -322,7 +322,8 @@ impl MongoDbInner {
 
     async fn acquire(&self, waiter: &LockRequest, mode: AcquireMode) -> Result<AcquireReply> {
         let translate = |error| self.store.translate_error(&error);
-        self.ttl_index.ensure(&self.store, self.request_timeout_for(waiter.ttl) / 10).await;
+        let timeout = self.request_timeout_for(waiter.ttl).min(self.monitor.request_timeout);
+        self.ttl_index.ensure(&self.store, timeout / 10).await;
         if let Some(token) = self.try_fast_path(waiter, mode).await.map_err(translate)? {
             return Ok(AcquireReply::Granted(token, Validity::FullTtl));
         }

@@ -29,6 +29,7 @@ const MAX_NAMES_PER_READ: usize = 1000;
 pub(super) struct LockMonitor {
     pub(super) store: Arc<Store>,
     pub(super) client: ClientId,
+    /// The limit for a read. It is the retry interval, because reads don't wait for replication.
     pub(super) request_timeout: Duration,
     events: Arc<dyn EventSink>,
     waiters: Mutex<WaiterTable>,

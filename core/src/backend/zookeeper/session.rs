@@ -42,6 +42,10 @@ const MAX_SESSION_TIMEOUT: Duration = Duration::from_secs(60);
 /// is higher than the upper bound, it replaces that bound.
 const MIN_CONNECTION_TIMEOUT: Duration = Duration::from_millis(200);
 const MAX_CONNECTION_TIMEOUT: Duration = Duration::from_secs(2);
+/// The connection timeout after a reconnect, because the cause may be a server that takes 3 s for
+/// each reply. It is at most an eighth of the session timeout, which a lease has left after an
+/// outage of half that timeout.
+const RECONNECTED_TIMEOUT: Duration = Duration::from_millis(3_500);
 
 /// The address, credentials and certificates for new sessions.
 pub(super) struct SessionConfig {
@@ -136,9 +140,10 @@ impl SessionConfig {
         }
         let timeout = ttl.clamp(MIN_SESSION_TIMEOUT, MAX_SESSION_TIMEOUT);
         let longest = MAX_CONNECTION_TIMEOUT.max(self.server_reply_timeout);
+        let connection_timeout = (timeout * 2 / 5).clamp(MIN_CONNECTION_TIMEOUT, longest);
         let mut options = zk::Client::connector()
             .with_session_timeout(timeout)
-            .with_connection_timeout((timeout * 2 / 5).clamp(MIN_CONNECTION_TIMEOUT, longest));
+            .with_connection_timeout(connection_timeout);
         if let Some((user, password)) = self.address.user.clone() {
             let password = self.passwords.read_file().unwrap_or(password);
             options = match uses_sasl {
@@ -169,6 +174,8 @@ impl SessionConfig {
             Some(_) => zk::Acls::creator_all(),
             None => zk::Acls::anyone_all(),
         };
+        let connection_timeout = connection_timeout.max(RECONNECTED_TIMEOUT.min(granted / 8));
+        connector.options = connector.options.with_connection_timeout(connection_timeout);
         let connection = Arc::new(Mutex::new(Arc::new(connection)));
         let state = keep_connected(connector, &connection);
         let session = Session { connection, state, requested_at, acls };

@@ -27,6 +27,7 @@ fn config(timeout: Option<Duration>) -> WaitConfig {
         has_connected: true,
         connect_timeout: ms(5_000),
         request_timeout: ms(2_000),
+        retry_interval: ms(2_000),
     }
 }
 
@@ -219,6 +220,16 @@ fn g4_a_busy_server_gets_more_time_with_each_request_up_to_the_ttl() {
     let attempt =
         started(WaitConfig { ttl: ms(300), ..config(Some(ms(0))) }, AcquireMode::Try, 0.0);
     assert_eq!(attempt.request_timeout(), ms(300));
+}
+
+#[test]
+fn g2_a_late_grant_counts_from_its_own_request() {
+    let config = WaitConfig { request_timeout: ms(10_000), ..config(Some(ms(0))) };
+    let mut wait = started(config, AcquireMode::Try, 0.0);
+    assert_waits(wait.handle(Event::Timer, at(2_000)), Some(AcquireMode::Try), 4_000);
+    let Event::Reply(grant) = granted(7, Validity::FullTtl) else { unreachable!() };
+    assert_holds(wait.handle(Event::LateReply(at(0), grant), at(3_000)), 7, 0, 29_698);
+    assert_eq!(wait.leftover(), Leftover::Unanswered);
 }
 
 #[test]

@@ -46,6 +46,12 @@ pub(crate) struct Connection {
     /// time.
     first_timed_out_request: Mutex<Option<(Instant, u64)>>,
     is_suspect: AtomicBool,
+    /// The socket's `read_count` at the last request, and the time of the first request that was
+    /// sent at that count, in nanoseconds of [`Instant`].
+    unanswered: (AtomicU64, AtomicU64),
+    /// The silence after which a request counts as timed out, although its caller still waits. It is
+    /// just below the retry interval, so that the next attempt gets a new connection.
+    overdue_after: Duration,
     address: ConnectionAddr,
     /// The primary's replica count when the connection was opened. It is set only with Sentinel.
     initial_replica_count: AtomicUsize,
@@ -125,6 +131,8 @@ impl Connection {
             last_used: AtomicU64::new(Instant::now().as_nanos()),
             first_timed_out_request: Mutex::new(None),
             is_suspect: AtomicBool::new(false),
+            unanswered: (AtomicU64::new(u64::MAX), AtomicU64::new(0)),
+            overdue_after: (connector.retry_interval * 9 / 10).max(SILENCE_TIMEOUT),
             address,
             initial_replica_count: AtomicUsize::new(0),
         });
@@ -216,13 +224,24 @@ impl Connection {
     pub(crate) fn is_usable(&self) -> bool {
         let now = Instant::now();
         let last = Instant::from_nanos(self.last_used.swap(now.as_nanos(), Ordering::Relaxed));
-        let is_trusted = !self.is_suspect.load(Ordering::Acquire);
+        let is_trusted = !self.is_suspect.load(Ordering::Acquire) && !self.is_overdue(now);
         if let Driver::Direct(driver) = &self.driver
             && (!is_trusted || last.until(now) > IDLE_CHECK_THRESHOLD)
         {
             driver.drive(true);
         }
-        !self.state.is_broken.load(Ordering::Acquire) && (is_trusted || !self.has_gone_silent())
+        !self.is_broken() && (is_trusted || !self.has_gone_silent() && !self.is_overdue(now))
+    }
+
+    pub(crate) fn is_broken(&self) -> bool {
+        self.state.is_broken.load(Ordering::Acquire)
+    }
+
+    /// Returns true if nothing has arrived for `overdue_after` since a request was sent.
+    fn is_overdue(&self, now: Instant) -> bool {
+        let (read_count, since) = &self.unanswered;
+        read_count.load(Ordering::Acquire) == self.state.read_count()
+            && Instant::from_nanos(since.load(Ordering::Relaxed)).until(now) >= self.overdue_after
     }
 
     /// Returns true if nothing has arrived for `SILENCE_TIMEOUT` since a timed-out request was
@@ -257,8 +276,13 @@ struct InFlightGuard<'a> {
 
 impl<'a> InFlightGuard<'a> {
     fn new(connection: &'a Connection) -> Self {
-        let read_count = connection.state.read_count();
-        InFlightGuard { connection, sent_at: Instant::now(), read_count, is_complete: false }
+        let (read_count, sent_at) = (connection.state.read_count(), Instant::now());
+        let (last_read_count, since) = &connection.unanswered;
+        if last_read_count.load(Ordering::Relaxed) != read_count {
+            since.store(sent_at.as_nanos(), Ordering::Relaxed);
+            last_read_count.store(read_count, Ordering::Release);
+        }
+        InFlightGuard { connection, sent_at, read_count, is_complete: false }
     }
 
     fn complete<T>(mut self, reply: &RedisResult<T>) {

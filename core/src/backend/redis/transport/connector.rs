@@ -22,6 +22,7 @@ pub(crate) struct Connector {
     tls: Option<Tls>,
     /// The timeout for one connection, including its handshakes.
     timeout: Duration,
+    pub(super) retry_interval: Duration,
 }
 
 impl Connector {
@@ -33,6 +34,7 @@ impl Connector {
             uses_password_file: true,
             tls: Tls::from_deployment_if_enabled(deployment, &client.tls)?,
             timeout: client.connect_timeout,
+            retry_interval: client.retry_interval(),
         })
     }
 

@@ -21,6 +21,8 @@ use crate::runtime::task::spawn;
 /// small next to the outage. After an outage of half its ttl, a lease may only have a sixth left.
 const MIN_BACKOFF: Duration = Duration::from_millis(20);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
+/// The time between two checks of a silent connection while its replacement connects.
+const RECOVERY_CHECK_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Manages the connection for requests to one server. It connects at the first request, and
 /// replaces a broken or silent connection. All requests and all clones share the connection.
@@ -198,21 +200,37 @@ impl ConnectionSlot {
     }
 
     /// Returns the old connection if it still leads to the primary, and otherwise a new one.
+    ///
+    /// A silent connection stays if it replies before the new one is open. Its server is then only
+    /// slow, and a handshake with several round trips might never beat the connect timeout.
     async fn confirm_primary_or_reconnect(
         &self,
         previous: ConnectionState,
     ) -> Result<OpenConnection, RequestError> {
-        let mut confirmed_until = Instant::NEVER;
-        if let Endpoint::Primary(sentinels) = &self.endpoint {
-            confirmed_until = Instant::now().plus(PRIMARY_CACHE_TTL);
-            if let ConnectionState::Connected(OpenConnection { connection, .. }) = previous
-                && connection.is_usable()
-                && connection.is_primary(sentinels).await
-            {
+        let confirmed_until = match self.endpoint {
+            Endpoint::Primary(_) => Instant::now().plus(PRIMARY_CACHE_TTL),
+            _ => Instant::NEVER,
+        };
+        if let ConnectionState::Connected(OpenConnection { connection, .. }) = previous
+            && !connection.is_broken()
+        {
+            let recovered = async {
+                while !connection.is_usable() {
+                    sleep(RECOVERY_CHECK_INTERVAL).await;
+                }
+            };
+            tokio::select! {
+                biased;
+                () = recovered => {}
+                new = self.open() => return Ok(OpenConnection { connection: new?, confirmed_until }),
+            }
+            let is_primary = match &self.endpoint {
+                Endpoint::Primary(sentinels) => connection.is_primary(sentinels).await,
+                _ => true,
+            };
+            if is_primary {
                 return Ok(OpenConnection { connection, confirmed_until });
             }
-        } else {
-            drop(previous);
         }
         Ok(OpenConnection { connection: self.open().await?, confirmed_until })
     }

@@ -52,9 +52,9 @@ public final class ClientOptions {
     }
 
     /**
-     * Sets the limit for one request. A request for a lock never takes longer than its ttl.
+     * Sets the limit for one request, and so for a try. Calls with more time repeat their request.
      *
-     * @param limit 1 ms to 1 h; 2 s by default
+     * @param limit 1 ms to 1 h; 2 s by default, or 10 s on MongoDB
      * @return these options with this limit
      */
     public ClientOptions requestTimeout(Duration limit) {

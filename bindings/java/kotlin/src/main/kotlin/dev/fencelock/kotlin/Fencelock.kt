@@ -185,7 +185,7 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
          * @param url the backend; null = the URL in the environment variable `FENCELOCK_URL`
          * @param connectTimeout the limit for the first connection, and for an acquire that never
          *   gets a reply; 1 ms to 1 h, 5 s by default
-         * @param requestTimeout the limit for one request; 1 ms to 1 h, 2 s by default
+         * @param requestTimeout the limit for one request; 1 ms to 1 h, 2 s by default, or 10 s on MongoDB
          * @param lazy true to return at once and connect with the first request. This is for a
          *   service that may start before its server
          * @param prefix the text before the name in the key (Redis)
