@@ -16,6 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 from functools import partial
 from pathlib import Path
+from statistics import median
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
@@ -30,6 +31,8 @@ NAMES = ["a", "b", "c", "d"]
 SLOW_NAMES = NAMES[:2]
 HANG_TIMEOUT = 120
 PARALLEL_ROWS = 2
+# The seconds by which fencelock's standstill may exceed the other lock's.
+STANDSTILL_MARGIN = 10
 HEADER = """\
 | Fault | Outage | Lock | Overlapping blocks | Lost leases | Failed calls | Longest standstill |
 |---|--:|---|--:|--:|--:|--:|"""
@@ -81,6 +84,7 @@ class Worker(Program):
         else:
             super().__init__(sys.executable, HERE / "worker.py", library, url)
         self.pid, self.events = self.process.pid, events
+        self.is_killed = False
         self.reader = threading.Thread(target=self.read, daemon=True)
         self.reader.start()
 
@@ -97,8 +101,14 @@ class Worker(Program):
         return any(e.pid == self.pid and e.name == name and e.kind in kinds for e in self.events)
 
     def close(self) -> None:
-        super().close()
+        if not self.is_killed:
+            super().close()
         self.reader.join()
+
+    def kill(self) -> None:
+        self.is_killed = True
+        self.process.kill()
+        self.process.wait()
 
 
 def wait_until(what: str, condition: Callable[[], bool]) -> None:
@@ -177,6 +187,15 @@ def freeze_leader(run: Run) -> None:
     run.interrupt(partial(run.servers.request, "freeze"))
 
 
+def isolate_leader(run: Run) -> None:
+    run.interrupt(partial(run.servers.request, "isolate"))
+
+
+def slow_down(request: str, run: Run) -> None:
+    run.interrupt(partial(run.servers.request, request))
+    run.outage = 0
+
+
 def kill_with_quick_sentinels(run: Run) -> None:
     run.servers.request("set down-after-milliseconds 5000")
     kill_leader(run)
@@ -192,13 +211,13 @@ def close_idle_connections(run: Run) -> None:
         run.take_free_locks(request, f"idle-{number}")
 
 
-def restart_workers(run: Run) -> None:
+def replace_workers(stop: Callable[[Worker], None], run: Run) -> None:
     run.contend(run.workers)
     run.wait_for_turns()
     run.fault_start = time.time()
     for pair in zip(run.workers[::2], run.workers[1::2], strict=True):
         for worker in pair:
-            worker.close()
+            stop(worker)
         successors = run.start_pair()
         run.contend(successors)
         for worker in successors:
@@ -209,6 +228,10 @@ def restart_workers(run: Run) -> None:
     run.wait_for_turns()
 
 
+restart_workers = partial(replace_workers, Worker.close)
+kill_workers = partial(replace_workers, Worker.kill)
+
+
 class Row(NamedTuple):
     """A fault on one deployment."""
 
@@ -216,6 +239,7 @@ class Row(NamedTuple):
     title: str
     size: str
     fault: Callable[[Run], None]
+    runs: int = 1
 
     def __str__(self) -> str:
         return f"{self.backend}: {self.title}"
@@ -226,39 +250,59 @@ ROWS = [
     Row("Redis", "a Sentinel failover after the default 30 s", "replicated", kill_leader),
     Row("Redis", "a Sentinel failover after 5 s", "replicated", kill_with_quick_sentinels),
     Row("MongoDB", "an election, the primary is killed", "replicated", kill_leader),
+    Row("MongoDB", "the primary is cut off, five runs", "replicated", isolate_leader, runs=5),
+    Row("MongoDB", "each secondary lags by 3 s", "replicated", partial(slow_down, "lag 3000")),
+    Row("Redis", "each reply takes 2.5 s", "single", partial(slow_down, "delay 2500")),
     Row("ZooKeeper", "an election, the leader is killed", "replicated", kill_leader),
     Row("ZooKeeper", "an election, the leader freezes", "replicated", freeze_leader),
     *(Row(name, "closed idle connections", "single", close_idle_connections) for name in PEERS),
     *(Row(name, "a rolling restart of the workers", "single", restart_workers) for name in PEERS),
+    *(Row(name, "the workers are killed", "single", kill_workers) for name in PEERS),
 ]
 
 
-def is_worse(cost: Cost, peer: Cost, outage: float) -> bool:
+def is_worse(row: Row, cost: Cost, peer: Cost, outage: float) -> bool:
     # An outage of a whole ttl ends every lease, so that count only shows how many locks were held.
     loses_more = cost.lost > peer.lost and outage < TTL
-    return cost.overlaps > peer.overlaps or loses_more or cost.failed > peer.failed
+    # Chance decides whether a killed worker held a lock, which then blocks for a ttl.
+    is_later = cost.standstill > peer.standstill + STANDSTILL_MARGIN and row.fault != kill_workers
+    return cost.overlaps > peer.overlaps or loses_more or cost.failed > peer.failed or is_later
+
+
+def run_once(row: Row) -> Run:
+    with ExitStack() as stack:
+        run = Run(row.size, row.backend, stack)
+        row.fault(run)
+    return run
+
+
+def total_cost(runs: list[Run], library: str) -> Cost:
+    """Adds up the counts of all runs, and takes the median of their standstills."""
+    costs = [count(run.events[library], run.fault_start, run.outage) for run in runs]
+    overlaps, lost, failed, standstills = zip(*costs, strict=True)
+    return Cost(sum(overlaps), sum(lost), sum(failed), median(standstills))
 
 
 def measure(row: Row) -> tuple[str, bool]:
     """Returns the row's lines, and whether fencelock did worse than its peer."""
-    with ExitStack() as stack:
-        run = Run(row.size, row.backend, stack)
-        row.fault(run)
-    outage = f"{run.outage:.1f} s" if run.outage else "none"
-    if run.outage >= TTL / 2:
+    runs = [run_once(row) for _ in range(row.runs)]
+    seconds = median(run.outage for run in runs)
+    outage = f"{seconds:.1f} s" if seconds else "none"
+    if seconds >= TTL / 2:
         outage += ", longer than the promise covers"
     lines: list[str] = []
     costs = []
-    for library, events in run.events.items():
-        cost = count(events, run.fault_start, run.outage)
+    for library in runs[0].events:
+        cost = total_cost(runs, library)
         heading = "| | |" if lines else f"| {row} | {outage} |"
         counts = f"{cost.overlaps} | {cost.lost} | {cost.failed}"
         lines.append(f"{heading} {library} | {counts} | {cost.standstill:.1f} s |")
         costs.append(cost)
-        for error, times in Counter(e.error for e in events if e.error).most_common(3):
+        errors = Counter(e.error for run in runs for e in run.events[library] if e.error)
+        for error, times in errors.most_common(3):
             print(f"{row}: {library} raised {times} of {error}", file=sys.stderr)
     print("\n".join(lines), flush=True)
-    return "\n".join(lines), is_worse(costs[0], costs[1], run.outage)
+    return "\n".join(lines), is_worse(row, costs[0], costs[1], seconds)
 
 
 def main(text: str = "") -> None:

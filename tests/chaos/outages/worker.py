@@ -9,7 +9,8 @@ Each input line is a request:
   slow NAME      a block that is running now takes 10 s longer
 
 Each output line is an event: MICROSECONDS enter|exit|released|lost|failed NAME [ERROR].
-At the end of its input, the worker finishes its running blocks. It then dies with its waiters.
+At the end of its input, the worker finishes its running blocks. It then exits normally, although
+some of its threads still wait for a lock.
 """
 
 import logging
@@ -112,7 +113,7 @@ class Worker:
         self.acquire = acquire
         self.held: set[str] = set()
         self.slow: set[str] = set()
-        self.is_stopping = False
+        self.is_stopping = self.is_exiting = False
 
     def run(self) -> None:
         for line in sys.stdin:
@@ -120,11 +121,11 @@ class Worker:
             if request == "slow":
                 self.slow.add(name)
             else:
-                threading.Thread(target=self.take_turns, args=(request, name)).start()
+                threading.Thread(target=self.take_turns, args=(request, name), daemon=True).start()
         self.is_stopping = True
         while self.held:
             time.sleep(0.001)
-        os._exit(0)
+        self.is_exiting = True
 
     def take_turns(self, request: str, name: str) -> None:
         while not self.is_stopping:
@@ -134,6 +135,8 @@ class Worker:
             except (fencelock.LockLost, DocumentLostError) as error:
                 report("lost", name, repr(error))
             except Exception as error:
+                if self.is_exiting:
+                    return
                 report("failed", name, repr(error))
                 time.sleep(PAUSE_AFTER_ERROR)
             self.held.discard(name)
@@ -146,6 +149,9 @@ class Worker:
         if release is None:
             raise RuntimeError("a free lock was busy")
         self.held.add(name)
+        if self.is_stopping:
+            release()
+            return
         self.slow.discard(name)
         report("enter", name)
         time.sleep(WORK)

@@ -22,6 +22,7 @@ final class CuratorWorker {
     private final Set<String> held = ConcurrentHashMap.newKeySet();
     private final Set<String> slow = ConcurrentHashMap.newKeySet();
     private volatile boolean isStopping;
+    private volatile boolean isExiting;
 
     private CuratorWorker(CuratorFramework client) {
         this.client = client;
@@ -54,7 +55,9 @@ final class CuratorWorker {
         while (!held.isEmpty()) {
             Thread.sleep(1);
         }
-        Runtime.getRuntime().halt(0);
+        isExiting = true;
+        client.close();
+        System.exit(0);
     }
 
     private Void takeTurns(String request, String name) throws InterruptedException {
@@ -62,6 +65,9 @@ final class CuratorWorker {
             try {
                 takeTurn(name, !request.equals("try"));
             } catch (Exception error) {
+                if (isExiting) {
+                    break;
+                }
                 report("failed", name, error.toString());
                 Thread.sleep(PAUSE_AFTER_ERROR_MS);
             }
@@ -80,6 +86,10 @@ final class CuratorWorker {
         }
         long session = sessionId();
         held.add(name);
+        if (isStopping) {
+            mutex.release();
+            return;
+        }
         slow.remove(name);
         report("enter", name, "");
         Thread.sleep(WORK_MS);
