@@ -198,7 +198,8 @@ impl Withdrawal {
             let tombstone = tombstone || !has_reply;
             // An unanswered request may have taken the lock, which would then stay for a whole ttl.
             let settings = &client.settings;
-            let until = Instant::now().plus(waiter.ttl.min(RETRY_TIME).max(settings.request_timeout));
+            let until =
+                Instant::now().plus(waiter.ttl.min(RETRY_TIME).max(settings.request_timeout));
             let retry = Retry { timeout, settings, until, lease: None };
             let reply = retry.run(|| client.backend.release(&waiter, None, tombstone)).await;
             client.registry.unregister(waiter.owner);

@@ -251,12 +251,20 @@ impl ConnectionSlot {
             backoff = next;
             sleep(Instant::now().until(backoff.next_attempt_at)).await;
         }
+        let silent = match &previous {
+            ConnectionState::Connected(old) if !old.connection.is_usable() => Some(old.clone()),
+            _ => None,
+        };
         let opened = self.confirm_primary_or_reconnect(previous).await;
         let mut state = self.state();
         if !matches!(*state, ConnectionState::Closed) {
-            *state = match &opened {
-                Ok(current) => ConnectionState::Connected(current.clone()),
-                Err(error) => {
+            *state = match (&opened, silent) {
+                (Ok(current), _) => ConnectionState::Connected(current.clone()),
+                // A slow server may still reply, because Sentinel's connect timeout is short.
+                (Err(RequestError::TimedOut(_)), Some(old)) if !old.connection.is_broken() => {
+                    ConnectionState::Connected(old)
+                }
+                (Err(error), _) => {
                     let error = self.connector.passwords().hide(&error.text());
                     tracing::debug!(error, "cannot connect to Redis");
                     ConnectionState::Disconnected(backoff.after_failure())
