@@ -222,7 +222,9 @@ impl ConnectionSlot {
             tokio::select! {
                 biased;
                 () = recovered => {}
-                new = self.open() => return Ok(OpenConnection { connection: new?, confirmed_until }),
+                new = self.open() => if new.is_ok() || !connection.is_usable() {
+                    return Ok(OpenConnection { connection: new?, confirmed_until });
+                },
             }
             let is_primary = match &self.endpoint {
                 Endpoint::Primary(sentinels) => connection.is_primary(sentinels).await,
