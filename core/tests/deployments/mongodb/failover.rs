@@ -177,11 +177,13 @@ async fn g2_without_a_majority_leases_end_at_their_deadline_and_nothing_is_grant
         set.members[member].freeze();
     }
     let start = Instant::now();
+    let loss = async {
+        expect_soon("lost", lease.lost()).await;
+        assert!(start.elapsed() < ttl, "{:?}", start.elapsed());
+    };
     // The primary grants the lock, but reports that no majority has the write.
-    let error = free.try_acquire().await.unwrap_err();
+    let error = tokio::join!(free.try_acquire(), loss).0.unwrap_err();
     assert_eq!(error.kind().code(), "UNAVAILABLE", "{error}");
-    expect_soon("lost", lease.lost()).await;
-    assert!(start.elapsed() < ttl, "{:?}", start.elapsed());
     for &member in &secondaries {
         set.members[member].thaw();
     }
