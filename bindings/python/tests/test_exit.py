@@ -176,12 +176,11 @@ def child():
     os.dup2(stdin, 0)
     start(daemon=False)
     threading.Thread(target=lambda: (threading.main_thread().join(), wait_for_work())).start()
-
-import fencelock
 """
 EXITS = {
-    "an exit function": "atexit.register(wait_for_work); start(daemon=True)",
+    "an exit function": "atexit.register(wait_for_work); import fencelock; start(daemon=True)",
     "a child of multiprocessing": """
+import fencelock
 stdin = os.dup(0)
 multiprocessing.get_context("fork").Process(target=child).start()
 """,
@@ -198,6 +197,30 @@ def test_g13_the_exit_releases_last(shared_url: str, name: str, case: str) -> No
         program.say("")
         program.end()
         client.lock(name).acquire(timeout=HANG_TIMEOUT).release()
+
+
+def test_g13_an_exit_function_can_drain_threads_that_wait(shared_url: str, name: str) -> None:
+    code = """
+import atexit, queue, sys, threading, time
+import fencelock
+jobs = queue.Queue()
+atexit.register(jobs.join)
+lock = fencelock.connect(sys.argv[1]).lock(sys.argv[2])
+
+def work():
+    jobs.get()
+    with lock:
+        time.sleep(0.3)
+        print("done")
+    jobs.task_done()
+
+lock.acquire().release()
+for job in range(3):
+    jobs.put(job)
+    threading.Thread(target=work, daemon=True).start()
+"""
+    with Program(code, shared_url, name) as program:
+        assert program.end().split() == ["done"] * 3
 
 
 def test_g7_an_exit_by_ctrl_c_releases(shared_url: str, name: str) -> None:

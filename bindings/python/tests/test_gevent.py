@@ -32,6 +32,15 @@ def work():
 gevent.joinall([gevent.spawn(work) for _ in range(20)], raise_error=True)
 assert turns == 200, turns
 """,
+    "a signal handler closes the client": """
+import signal
+signal.signal(signal.SIGALRM, lambda *_: client.close())
+with lock as lease:
+    signal.setitimer(signal.ITIMER_REAL, 0.05)  # arrives while the hub runs
+    while not client.closed:
+        time.sleep(0.5)
+    lease.renew()
+""",
     "a greenlet is an owner": """
 rlock = client.rlock(name)
 with rlock, rlock:

@@ -14,16 +14,19 @@ import threading
 
 from . import _native
 
+# Exit functions run in reverse order, so those that the program registers after the import can
+# still wait for its threads, whose waits for a lock only end here.
+atexit.register(_native.begin_exit)
+
 _registered_in: int | None = None
 
 
 def register() -> None:
-    """Makes sure that the end of this process closes its clients."""
+    """Makes sure that a child of multiprocessing closes its clients at its end too."""
     global _registered_in
     if _registered_in == os.getpid():
         return
     _registered_in = os.getpid()
-    atexit.register(_native.begin_exit)
     # A forked child of multiprocessing ends with os._exit, so its finalizers are the last chance.
     if "multiprocessing.util" in sys.modules:
         from multiprocessing import get_start_method, parent_process, util

@@ -19,11 +19,14 @@ def uses_gevent() -> bool:
 def wait(call: _native.Call) -> Any:
     """Makes the call and waits for its result. An exception during the wait ends the call."""
     if uses_gevent():
-        return _GeventBridge.of(importlib.import_module("gevent").get_hub()).wait(call)
+        gevent = importlib.import_module("gevent")
+        # A signal handler may run in the hub itself, which can't yield.
+        if gevent.getcurrent() is gevent.get_hub():
+            return call.wait()
+        return _GeventBridge.of(gevent.get_hub()).wait(call)
     is_patched = getattr(sys.modules.get("eventlet.patcher"), "is_monkey_patched", None)
     if is_patched is not None and (is_patched("thread") or is_patched("socket")):
         hub = importlib.import_module("eventlet.hubs").get_hub()
-        # A signal handler may run in the hub itself, which can't yield.
         if importlib.import_module("eventlet").getcurrent() is not hub.greenlet:
             return _EventletBridge.of(hub).wait(call)
     return call.wait()
