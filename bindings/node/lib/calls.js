@@ -23,7 +23,7 @@ let ownBridge
  */
 function bridge() {
   if (ownBridge === undefined) {
-    ownBridge = new native.Bridge(() => deliver(warn))
+    ownBridge = new native.Bridge(() => deliver(warn), !isMainThread)
     // The end of a worker releases its leases without this.
     if (isMainThread) process.once('exit', beginExit)
   }

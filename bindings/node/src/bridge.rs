@@ -159,6 +159,7 @@ pub struct Bridge {
     on_wake: Arc<FunctionRef<(), Unknown<'static>>>,
     /// Reads the replies since the first call. `None` if the engine has to read them all.
     event_loop: OnceCell<Option<Arc<EventLoop>>>,
+    is_worker: bool,
     next_id: Cell<CallId>,
     /// The number of calls in flight that must keep the event loop alive.
     awaited: Cell<usize>,
@@ -168,7 +169,11 @@ pub struct Bridge {
 impl Bridge {
     /// Creates a bridge. It calls `on_wake` in the event loop when `drain` has something to return.
     #[napi(constructor)]
-    pub fn new(env: Env, on_wake: Function<'_, (), Unknown<'static>>) -> Result<Self, NativeError> {
+    pub fn new(
+        env: Env,
+        on_wake: Function<'_, (), Unknown<'static>>,
+        is_worker: bool,
+    ) -> Result<Self, NativeError> {
         let waker = on_wake.build_threadsafe_function().weak::<true>().build();
         let waker = waker.map_err(|e| internal(&e))?;
         let queue = Arc::new(CompletionQueue { waker, state: Mutex::default() });
@@ -177,7 +182,7 @@ impl Bridge {
         let hook = env.add_env_cleanup_hook(queue.clone(), |queue| queue.close());
         hook.map_err(|e| internal(&e))?;
         let (event_loop, next_id, awaited) = (OnceCell::new(), Cell::new(1.0), Cell::new(0));
-        Ok(Bridge { queue, on_wake, event_loop, next_id, awaited })
+        Ok(Bridge { queue, on_wake, event_loop, is_worker, next_id, awaited })
     }
 
     /// Returns the results and warnings since the last call. It must empty the queue, because only
@@ -213,8 +218,12 @@ impl Bridge {
         call: Call,
     ) -> Result<CallResult, NativeError> {
         if blocking {
+            let outcome = match Runtime::existing().filter(|_| self.is_worker) {
+                // The exit of the process waits for its workers, and can't interrupt this call.
+                Some(runtime) => operation::wait(async { runtime.until_exit(call.work).await? }),
+                None => operation::wait(call.work),
+            };
             // The error is returned, because a thrown one has no field for the holder of the lock.
-            let outcome = operation::wait(call.work);
             return Ok(outcome.map_or_else(
                 |error| Some(Either6::F((&error).into())),
                 |value| self.to_js(value),

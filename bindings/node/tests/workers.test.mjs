@@ -176,3 +176,19 @@ process.exit()
     assert.ok((await program.end()) - began < 1500)
   }
 })
+
+test('g7 the exit ends the blocking wait of a worker', { skip: SLOW }, async (t) => {
+  const code = `
+import { Worker } from 'node:worker_threads'
+const source = \`
+import * as fencelock from '${PACKAGE}'
+fencelock.connectSync('memory:shared').lock('a').acquireSync()
+\`
+const client = await fencelock.connect('memory:shared')
+globalThis.lease = await client.lock('a').acquire()
+new Worker(new URL('data:text/javascript,' + encodeURIComponent(source)))
+while ((await client.inspect('a')).queue.length === 0);
+process.exit()
+`
+  await new Program(t, code).end()
+})
