@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::FutureExt;
 use tokio::sync::OnceCell;
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
@@ -48,6 +49,8 @@ pub(crate) struct ClientInner {
     /// Tracks the acquires, releases and background cleanup that `close` must wait for.
     tasks: TaskTracker,
     pub(super) closed: AtomicBool,
+    /// Wakes the tasks that must hurry once `closed` is set.
+    pub(super) closing: CancellationToken,
     pub(super) disconnected: OnceCell<()>,
     /// The process that created this state.
     ///
@@ -116,6 +119,7 @@ impl ClientInner {
             engine,
             tasks,
             closed: AtomicBool::new(false),
+            closing: CancellationToken::new(),
             disconnected: OnceCell::new(),
             pid: fork::id(),
         }))

@@ -56,6 +56,7 @@ impl ClientInner {
     }
 
     async fn shut_down(self: Arc<Self>, mode: CloseMode, is_first: bool) {
+        self.closing.cancel();
         self.local_queues.close();
         self.request_slots.iter().for_each(RequestSlots::close);
         self.registry.wake_waiters();

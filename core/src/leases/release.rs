@@ -28,6 +28,9 @@ pub(crate) const WITHDRAWAL_TIMEOUT: Duration = Duration::from_millis(35);
 /// The maximum time for which a withdrawal keeps the next local waiter from the backend. Without
 /// this wait, a crowd that leaves would send two requests for each of its waiters.
 pub(super) const MAX_LEAVING_TIME: Duration = Duration::from_millis(250);
+/// The time for which a closed client awaits a waiter's pending reply. The process may be about to
+/// exit, so its withdrawal must go out even if the server is slow.
+const REPLY_TIMEOUT_AFTER_CLOSE: Duration = Duration::from_millis(100);
 /// The number of leases that a closing client releases in one request. Fewer go one by one.
 const BATCH_SIZES: RangeInclusive<usize> = 4..=500;
 /// The time after which a closing client releases the leases of an unanswered batch one by one.
@@ -191,9 +194,19 @@ impl Withdrawal {
         let client = ClientRef::new(client.clone());
         let Withdrawal { waiter, in_flight, tombstone, request_timeout: timeout, entries } = self;
         let withdraw = async move {
-            let has_reply = match in_flight {
-                Some(in_flight) => matches!(with_timeout(timeout, in_flight).await, Some(Ok(_))),
-                None => true,
+            let hurry = async {
+                client.closing.cancelled().await;
+                clock::sleep(REPLY_TIMEOUT_AFTER_CLOSE).await;
+            };
+            // `reply` outlives this wait, because dropping a request makes Redis reconnect first.
+            let mut reply = pin!(async {
+                let Some(in_flight) = in_flight else { return true };
+                matches!(with_timeout(timeout, in_flight).await, Some(Ok(_)))
+            });
+            let has_reply = tokio::select! {
+                biased;
+                has_reply = &mut reply => has_reply,
+                () = hurry => false,
             };
             let tombstone = tombstone || !has_reply;
             // An unanswered request may have taken the lock, which would then stay for a whole ttl.

@@ -97,6 +97,26 @@ async fn locks_work_while_redis_replies_late() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g7_an_exit_withdraws_an_acquire_whose_grant_is_still_on_its_way() {
+    let server = RedisServer::start();
+    let proxy = Proxy::to(server.port());
+    let client = Client::connect(&proxy.redis_url()).await.unwrap();
+    let other = Client::connect(&server.url()).await.unwrap();
+    let lock = lock(&client, "a", ms(600_000));
+    // This loads the scripts.
+    lock.acquire().await.unwrap().release().await.unwrap();
+    delay_replies(&proxy);
+    let acquire = tokio::spawn(async move { lock.acquire().await });
+    let state = async || other.inspect("a").await.unwrap().state;
+    wait_until("the grant", || async { state().await == LockState::Held }).await;
+    // A timed-out request would now count as a sign of a dead connection.
+    sleep(ms(700)).await;
+    client.close_at_exit().await;
+    assert_eq!(acquire.await.unwrap().unwrap_err().kind(), ErrorKind::Closed);
+    wait_until("the withdrawal", || async { state().await == LockState::Free }).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn locks_work_while_zookeeper_replies_late() {
     let server = block_in_place(ZooKeeperServer::start);
     let proxy = Proxy::to(server.port());
