@@ -8,14 +8,12 @@ import fencelock
 COUNTER = Path("counter.txt")
 
 
-async def increment() -> bool:
-    """Returns False once the count is complete. Without a lock, two programs would lose updates."""
-    count = int(COUNTER.read_text()) if COUNTER.exists() else 0
-    if count >= 1000:
-        return False
-    await asyncio.sleep(0.001)  # your work
-    COUNTER.write_text(str(count + 1))
-    return True
+def read() -> int:
+    return int(COUNTER.read_text()) if COUNTER.exists() else 0
+
+
+def write(count: int) -> None:
+    COUNTER.write_text(str(count))
 
 
 async def main() -> None:
@@ -24,8 +22,10 @@ async def main() -> None:
         lock = client.lock("counter", timeout=60)  # seconds
         while True:
             async with lock:  # a loss of the lock cancels this block
-                if not await increment():
+                if (count := read()) >= 1000:
                     break
+                await asyncio.sleep(0.001)  # your work
+                write(count + 1)
             share += 1
     print(f"Python with asyncio counted {share}")
 

@@ -46,7 +46,10 @@ def test_g1_python(url: str) -> None:
 
 def test_g1_node(url: str, tmp_path: Path) -> None:
     database = os.environ["FENCELOCK_TEST_POSTGRESQL_URL"]
-    assert run(together.node("flash_sale.mjs", tmp_path), FENCELOCK_URL=url, DATABASE_URL=database) == SOLD_OUT
+    assert (
+        run(together.node("flash_sale.mjs", tmp_path), FENCELOCK_URL=url, DATABASE_URL=database)
+        == SOLD_OUT
+    )
 
 
 def test_g1_java(url: str) -> None:
