@@ -43,10 +43,10 @@ test('a panic in native code is an INTERNAL error, and the process lives', async
   process.on('warning', listen)
   for (let time = 0; time < 20; time += 1) {
     await assert.rejects(
-      call(() => native.panicInCallForTest(bridge, false)),
+      call(() => native.panicInCallForTest(bridge(), false)),
       fault,
     )
-    assert.throws(() => callSync(() => native.panicInCallForTest(bridge, true)), fault)
+    assert.throws(() => callSync(() => native.panicInCallForTest(bridge(), true)), fault)
     assert.throws(() => callSync(() => native.panicForTest()), fault)
   }
   const client = await fencelock.connect('memory:')

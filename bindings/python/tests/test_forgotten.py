@@ -79,7 +79,7 @@ def test_g1_a_forgotten_lease_stays_held_and_is_named(
         assert "`with lock:`" in record.getMessage()
         assert record.levelno == logging.WARNING
         assert other.lock(name).try_acquire() is None
-        client.close()
+        client.close(force=True)
         other.lock(name).acquire(timeout=HANG_TIMEOUT).release()
 
 
