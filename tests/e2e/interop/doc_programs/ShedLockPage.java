@@ -92,6 +92,7 @@ final class ShedLockPage {
             old.unlock();
             System.out.println(
                     "its unlock deletes ours: " + client.inspect(name).state());
+            client.forceClose();
         }
     }
 
