@@ -1086,13 +1086,6 @@ uint32_t fencelock_info_holder_limit(const fencelock_info *info, size_t index);
 const char *fencelock_info_holder_metadata(const fencelock_info *info, size_t index);
 
 /**
- * Returns the id of the thread or task that acquired one lease.
- *
- * @return UTF-8, valid until the info is freed; NULL if there is none or no such lease.
- */
-const char *fencelock_info_holder_task_id(const fencelock_info *info, size_t index);
-
-/**
  * Returns the trace in which one lease was acquired, in the format of the header traceparent.
  *
  * @return UTF-8, valid until the info is freed; NULL if there is none or no such lease.
@@ -1130,13 +1123,6 @@ int64_t fencelock_info_waiter_waiting_ms(const fencelock_info *info, size_t inde
  * @return UTF-8, valid until the info is freed; NULL if there is none or no such waiter.
  */
 const char *fencelock_info_waiter_metadata(const fencelock_info *info, size_t index);
-
-/**
- * Returns the id of the thread or task that waits.
- *
- * @return UTF-8, valid until the info is freed; NULL if there is none or no such waiter.
- */
-const char *fencelock_info_waiter_task_id(const fencelock_info *info, size_t index);
 
 /**
  * Returns the trace in which a waiter waits, in the format of the header traceparent.

@@ -19,8 +19,8 @@ use crate::fence::{DatabaseError, Dialect, Statement};
 use crate::runtime::clock;
 use crate::runtime::engine::Engine;
 use crate::{
-    ClientOptions, Deadlock, Error, Guarantee, LeaseEnd, LockInfo, LockOptions, Result, Stats,
-    Token, TransactionOptions,
+    ClientOptions, Error, Guarantee, LeaseEnd, LockInfo, LockOptions, Result, Stats, Token,
+    TransactionOptions,
 };
 
 /// The blocking form of [`crate::Client`]. It is cheap to clone.
@@ -85,11 +85,6 @@ impl Client {
     /// As [`crate::Client::list`].
     pub fn list(&self) -> Result<Vec<LockInfo>> {
         self.0.engine()?.block_on(self.0.list())
-    }
-
-    /// As [`crate::Client::deadlocks`].
-    pub fn deadlocks(&self) -> Result<Vec<Deadlock>> {
-        self.0.engine()?.block_on(self.0.deadlocks())
     }
 
     /// As [`crate::Client::guarantees`].

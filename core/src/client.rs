@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use crate::backend::{Backend, ReplyFuture, reply_within};
 use crate::config::url::BackendUrl;
-use crate::diagnostics::deadlock::Deadlock;
 use crate::diagnostics::guarantees::Guarantee;
 use crate::diagnostics::info::LockInfo;
 use crate::diagnostics::stats::Stats;
@@ -20,7 +19,7 @@ use crate::lock::Lock;
 use crate::name::Name;
 use crate::options::{ClientOptions, LockOptions};
 use crate::protocol::messages::AcquireMode;
-use crate::runtime::caller::Caller;
+use crate::protocol::owner::parse_trace;
 use crate::runtime::clock::Instant;
 use crate::runtime::engine::Engine;
 
@@ -139,20 +138,21 @@ impl Client {
     /// - `Unsupported` if the backend can't detach leases.
     /// - The errors of [`Lock::acquire`] without a timeout.
     pub async fn resume(&self, detached: &str) -> Result<Lease> {
-        self.resume_unless(detached, Caller::here(), pending()).await
+        self.resume_unless(detached, None, pending()).await
     }
 
-    /// Resumes a lease for `caller`, but fails with `Cancelled` if `cancelled` completes first.
+    /// Resumes a lease in `trace`, but fails with `Cancelled` if `cancelled` completes first.
     #[doc(hidden)]
     pub async fn resume_unless(
         &self,
         detached: &str,
-        caller: Caller,
+        trace: Option<&str>,
         cancelled: impl Future<Output = ()> + Send,
     ) -> Result<Lease> {
         let spec = LockSpec::for_resume(detached, self.handle.settings())?;
         let inner = self.handle.inner()?;
-        let resume = spec.acquire(inner, &caller, AcquireMode::Enqueue, None, cancelled);
+        let trace = trace.and_then(parse_trace);
+        let resume = spec.acquire(inner, trace.as_ref(), AcquireMode::Enqueue, None, cancelled);
         inner.call(resume).await?.map(Lease::new).ok_or_else(|| {
             let message = "the detached lease was already resumed, has ended, or is on another server; don't run the work that it protects";
             Error::new(ErrorKind::Lost, message).for_lock(&spec.names[0])
@@ -193,21 +193,6 @@ impl Client {
         }?;
         locks.iter_mut().for_each(|info| inner.local_queues.add_waiters_to(info));
         Ok(locks)
-    }
-
-    /// Finds deadlocks: threads or tasks that wait for each other. Cancel-safe.
-    ///
-    /// The search covers the locks of this backend and prefix, whichever language their clients
-    /// use. It lists all locks twice, so use it for inspection only.
-    ///
-    /// fencelock only searches when you call this function. The search can't see the local waiters
-    /// of other clients.
-    pub async fn deadlocks(&self) -> Result<Vec<Deadlock>> {
-        let candidates = Deadlock::find_cycles(&self.list().await?);
-        if candidates.is_empty() {
-            return Ok(candidates);
-        }
-        Ok(Deadlock::retain_confirmed_deadlocks(candidates, &self.list().await?))
     }
 
     /// Reports whether locks in this deployment survive events such as a restart, a failover or

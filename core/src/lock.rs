@@ -13,7 +13,7 @@ use crate::leases::client_handle::ClientHandle;
 use crate::name::Name;
 use crate::options::{CallTimeout, LockOptions, check_timeout};
 use crate::protocol::messages::AcquireMode;
-use crate::runtime::caller::Caller;
+use crate::protocol::owner::parse_trace;
 use crate::runtime::engine::Engine;
 
 /// A lock: a name plus options. Creating one doesn't acquire anything.
@@ -24,9 +24,6 @@ use crate::runtime::engine::Engine;
 pub struct Lock {
     handle: Arc<ClientHandle>,
     spec: Arc<LockSpec>,
-    /// The task that acquires are attributed to, if a binding has set one. By default, they are
-    /// attributed to the current task or thread.
-    caller: Option<Caller>,
     trace: Option<Arc<str>>,
 }
 
@@ -37,7 +34,7 @@ impl Lock {
         options: LockOptions,
     ) -> Result<Self> {
         let spec = LockSpec::new(names, options, handle.settings())?;
-        Ok(Lock { handle, spec: Arc::new(spec), caller: None, trace: None })
+        Ok(Lock { handle, spec: Arc::new(spec), trace: None })
     }
 
     /// Returns the lock's name. For a lock over several names, returns the one that sorts first.
@@ -56,20 +53,12 @@ impl Lock {
     }
 
     /// Returns a copy of this lock whose acquires belong to the given trace, a W3C `traceparent`
-    /// value.
+    /// value. With text in any other format, the copy has no trace.
     ///
     /// [`inspect`](crate::Client::inspect) then shows the trace, and
     /// [`Lease::waited_for`](crate::Lease::waited_for) returns the previous holder's trace.
     pub fn in_trace(&self, traceparent: &str) -> Self {
-        Lock { trace: Some(traceparent.into()), ..self.clone() }
-    }
-
-    /// Returns a copy of this lock whose acquires are attributed to `caller`.
-    ///
-    /// Bindings need this, because the core can't see the host language's tasks.
-    #[doc(hidden)]
-    pub fn called_by(&self, caller: Caller) -> Self {
-        Lock { caller: Some(caller), ..self.clone() }
+        Lock { trace: parse_trace(traceparent), ..self.clone() }
     }
 
     pub(crate) fn spec(&self) -> &LockSpec {
@@ -274,9 +263,7 @@ impl Lock {
         cancelled: impl Future<Output = ()> + Send,
     ) -> Result<Option<Lease>> {
         let client = self.handle.inner()?;
-        let current_caller = || Caller::here().in_trace(self.trace.as_deref());
-        let caller = self.caller.clone().unwrap_or_else(current_caller);
-        let acquire = self.spec.acquire(client, &caller, mode, timeout, cancelled);
+        let acquire = self.spec.acquire(client, self.trace.as_ref(), mode, timeout, cancelled);
         Ok(client.call(acquire).await?.map(Lease::new))
     }
 }

@@ -333,17 +333,6 @@ pub extern "C" fn fencelock_info_holder_metadata(
     string_field(info, |lock| lock.holders.get(index)?.metadata.as_deref())
 }
 
-/// Returns the id of the thread or task that acquired one lease.
-///
-/// @return UTF-8, valid until the info is freed; NULL if there is none or no such lease.
-#[unsafe(no_mangle)]
-pub extern "C" fn fencelock_info_holder_task_id(
-    info: *const fencelock_info,
-    index: usize,
-) -> *const c_char {
-    string_field(info, |lock| lock.holders.get(index)?.task_id.as_deref())
-}
-
 /// Returns the trace in which one lease was acquired, in the format of the header traceparent.
 ///
 /// @return UTF-8, valid until the info is freed; NULL if there is none or no such lease.
@@ -398,17 +387,6 @@ pub extern "C" fn fencelock_info_waiter_metadata(
     index: usize,
 ) -> *const c_char {
     string_field(info, |lock| lock.queue.get(index)?.metadata.as_deref())
-}
-
-/// Returns the id of the thread or task that waits.
-///
-/// @return UTF-8, valid until the info is freed; NULL if there is none or no such waiter.
-#[unsafe(no_mangle)]
-pub extern "C" fn fencelock_info_waiter_task_id(
-    info: *const fencelock_info,
-    index: usize,
-) -> *const c_char {
-    string_field(info, |lock| lock.queue.get(index)?.task_id.as_deref())
 }
 
 /// Returns the trace in which a waiter waits, in the format of the header traceparent.

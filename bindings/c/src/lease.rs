@@ -5,7 +5,6 @@ use std::future::pending;
 use std::ptr;
 use std::sync::OnceLock;
 
-use fencelock::Caller;
 use fencelock_shared::handles::HandleTarget;
 use fencelock_shared::operation::{wait, wait_for_loss};
 use fencelock_shared::{duration, operation};
@@ -291,7 +290,7 @@ pub unsafe extern "C" fn fencelock_resume(
         let lease = lease.required("lease", ptr::null_mut())?;
         let client = pointer::get(client.cast_const())?;
         let detached = detached.required("detached")?.to_owned();
-        lease.write_object(Lease::new(wait(client.resume(detached, Caller::here(), pending()))?))
+        lease.write_object(Lease::new(wait(client.resume(detached, None, pending()))?))
     })
 }
 

@@ -4,7 +4,7 @@ use std::ffi::{CString, c_char};
 use std::ptr;
 use std::sync::OnceLock;
 
-use fencelock::{CallTimeout, Caller, Error, ErrorKind, LockOptions, Result};
+use fencelock::{CallTimeout, Error, ErrorKind, LockOptions, Result};
 use fencelock_shared::handles::HandleTarget;
 use fencelock_shared::operation::wait;
 use fencelock_shared::{CancelToken, operation};
@@ -157,7 +157,7 @@ pub unsafe extern "C" fn fencelock_acquire(
         let lock = pointer::get(lock.cast_const())?;
         let timeout = call_timeout(timeout_ms)?;
         lease.write_object(Lease::new(wait(lock.lock.acquire(
-            Caller::here(),
+            None,
             timeout,
             CancelToken::default().cancelled(),
         ))?))
@@ -184,7 +184,7 @@ pub unsafe extern "C" fn fencelock_try_acquire(
     call(err, || {
         let lease = lease.required("lease", ptr::null_mut())?;
         let lock = pointer::get(lock.cast_const())?;
-        match wait(lock.lock.try_acquire(Caller::here()))? {
+        match wait(lock.lock.try_acquire(None))? {
             Some(held) => lease.write_object(Lease::new(held)),
             None => {
                 let name = lock.lock.name();

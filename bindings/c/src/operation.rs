@@ -3,7 +3,7 @@
 use std::ffi::c_void;
 use std::ptr;
 
-use fencelock::{Caller, Result};
+use fencelock::Result;
 use fencelock_shared::handles::HandleTarget;
 use fencelock_shared::operation::start;
 use fencelock_shared::runtime::check_not_exiting;
@@ -114,8 +114,7 @@ pub unsafe extern "C" fn fencelock_acquire_async(
         if !op.is_null() {
             op.write_object(AsyncAcquire(cancel.clone()))?;
         }
-        // `Caller::default()`, because no thread waits for this lock.
-        let acquire = lock.lock.acquire(Caller::default(), timeout, cancel.cancelled());
+        let acquire = lock.lock.acquire(None, timeout, cancel.cancelled());
         // The exit of the process cancels the wait. This guard makes it wait for the callback.
         let call_guard = runtime.enter();
         start(async move { runtime.until_exit(acquire).await? }, move |outcome| {

@@ -301,8 +301,7 @@ static void timeout_errors_stats_and_guarantees_have_details(const void *unused)
     fencelock_info *info = fencelock_error_info(timeout_error);
     fencelock_error_free(timeout_error);
     CHECK(fencelock_info_holder_token(info, 0) == fencelock_lease_token(lease));
-    CHECK(fencelock_info_holder_task_id(info, 0) != NULL);
-    CHECK(fencelock_info_holder_trace(info, 0) == NULL && fencelock_info_waiter_task_id(info, 9) == NULL);
+    CHECK(fencelock_info_holder_trace(info, 0) == NULL && fencelock_info_waiter_trace(info, 9) == NULL);
     fencelock_info_free(info);
 
     fencelock_json *json;

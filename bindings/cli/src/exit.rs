@@ -34,7 +34,7 @@ pub(crate) const RUN_EXIT_CODES: &[(&str, &str)] = &[
 pub(crate) const COMMON_EXIT_CODES: &[(&str, &str)] = &[
     (
         "1",
-        "the lock is taken: with -n, or after -w SECS (-E sets another code); break: the lock was free; deadlocks: there is one; doctor: locks can be lost",
+        "the lock is taken: with -n, or after -w SECS (-E sets another code); break: the lock was free; doctor: locks can be lost",
     ),
     ("64", "an option, a name or the URL is not allowed"),
     ("65", "other data has the key of the lock; fencelock left it untouched"),

@@ -14,7 +14,6 @@
 mod acquire;
 mod r#break;
 mod connect;
-mod deadlocks;
 mod doctor;
 mod exit;
 mod inspect;
@@ -84,7 +83,6 @@ fn execute(options: Options) -> Result<Exit, CliError> {
             Command::Inspect(options) => inspect::inspect(&url, &options).await,
             Command::Break(options) => r#break::r#break(&url, &options).await,
             Command::Wait(options) => wait::wait(&url, &options).await,
-            Command::Deadlocks(format) => deadlocks::deadlocks(&url, &format).await,
             Command::Doctor { format, .. } => doctor::doctor(&url, &format).await,
             Command::Top(_)
             | Command::Fence { .. }

@@ -64,12 +64,6 @@ pub(crate) enum Command {
     Wait(Wait),
     /// Watch the holders and waiters of all locks
     Top(Top),
-    /// Show threads and tasks that wait for each other
-    ///
-    /// The search covers all languages and hosts. The exit code is 1 if there
-    /// is a deadlock. A lease counts as held by the thread or task that acquired
-    /// it. The search ignores permits of a semaphore.
-    Deadlocks(OutputFormat),
     /// Show the guarantees of a server, and how to get more
     ///
     /// Checks persistence, memory limits, replicas, clocks and sessions, as far as the server

@@ -2,12 +2,12 @@
 
 const native = require('./native.js')
 const check = require('./arguments.js')
-const { caller } = require('./caller.js')
 const { bridge, call, callSync } = require('./calls.js')
 const { ClosedError } = require('./errors.js')
 const { fromJson } = require('./json.js')
 const { Lease } = require('./lease.js')
 const { Lock } = require('./lock.js')
+const { activeTrace } = require('./tracing.js')
 
 const CLIENT_OPTIONS = {
   connectTimeout: check.number,
@@ -97,7 +97,7 @@ class Client {
 
   async resume(detached) {
     check.text(detached, 'the detached lease')
-    const native = await call(() => this.#native.resume(bridge(), detached, ...caller(false)))
+    const native = await call(() => this.#native.resume(bridge(), detached, activeTrace()))
     return new Lease(native, this)
   }
 

@@ -45,8 +45,6 @@ export interface HolderInfo {
   limit: number | null
   /** The `metadata` of the holder's lock. */
   metadata: string | null
-  /** The id of the thread or task that acquired the lease. */
-  taskId: string | null
   /** The trace that acquired the lease, in the format of the header `traceparent`. */
   trace: string | null
 }
@@ -59,8 +57,6 @@ export interface WaiterInfo {
   waitingMs: number
   /** The `metadata` of the waiter's lock. */
   metadata: string | null
-  /** The id of the thread or task that waits. */
-  taskId: string | null
   /** The trace that waits, in the format of the header `traceparent`. */
   trace: string | null
 }

@@ -5,8 +5,8 @@ const { inspect } = require('node:util')
 const native = require('./native.js')
 const check = require('./arguments.js')
 const { bridge, call, callSync } = require('./calls.js')
-const { asTask, caller, link } = require('./caller.js')
 const { Lease, leaseSource, releaseOrWarn, using } = require('./lease.js')
+const { activeTrace, link } = require('./tracing.js')
 
 const ACQUIRE_OPTIONS = { timeout: check.number, signal: check.signal }
 const ACQUIRE_SYNC_OPTIONS = { timeout: check.number }
@@ -36,8 +36,8 @@ class Lock {
   }
 
   async #acquireNative(timeout, cancel) {
-    const [taskId, trace] = caller(false)
-    const begin = () => this.#native.acquire(bridge(), false, timeout, cancel, taskId, trace)
+    const trace = activeTrace()
+    const begin = () => this.#native.acquire(bridge(), false, timeout, cancel, trace)
     const lease = await call(begin)
     link(lease)
     return lease
@@ -65,28 +65,26 @@ class Lock {
   }
 
   async tryAcquire() {
-    const lease = await call(() => this.#native.tryAcquire(bridge(), false, ...caller(false)))
+    const lease = await call(() => this.#native.tryAcquire(bridge(), false, activeTrace()))
     return lease === null ? null : new Lease(lease, this.#client)
   }
 
   acquireSync(options) {
     const { timeout } = check.options(options, ACQUIRE_SYNC_OPTIONS)
-    const [taskId, trace] = caller(true)
-    const lease = callSync(() =>
-      this.#native.acquire(bridge(), true, timeout, undefined, taskId, trace),
-    )
+    const trace = activeTrace()
+    const lease = callSync(() => this.#native.acquire(bridge(), true, timeout, undefined, trace))
     link(lease)
     return new Lease(lease, this.#client)
   }
 
   tryAcquireSync() {
-    const lease = callSync(() => this.#native.tryAcquire(bridge(), true, ...caller(true)))
+    const lease = callSync(() => this.#native.tryAcquire(bridge(), true, activeTrace()))
     return lease === null ? null : new Lease(lease, this.#client)
   }
 
   async using(body, options) {
     if (typeof body !== 'function') check.wrongType(body, 'body', 'a function')
-    return asTask(async () => using(await this.acquire(options), body))
+    return using(await this.acquire(options), body)
   }
 
   async transaction(target, body, options) {

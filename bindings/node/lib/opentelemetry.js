@@ -5,7 +5,7 @@
 const { metrics, trace } = require('@opentelemetry/api')
 const native = require('./native.js')
 const { version } = require('../package.json')
-const { setTracing } = require('./caller.js')
+const { setTracing } = require('./tracing.js')
 
 const SECONDS = { unit: 's', advice: { explicitBucketBoundaries: native.buckets() } }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use fencelock_shared::javascript::{Options, client_options, lock_options};
 use fencelock_shared::model::ToModel;
-use fencelock_shared::{OpenClient, arguments, panic};
+use fencelock_shared::{OpenClient, panic};
 use napi::Env;
 use napi_derive::napi;
 
@@ -40,18 +40,16 @@ impl Client {
         Ok(Lock(lock.map_err(|e| to_native_error(&e))?))
     }
 
-    /// Takes over a detached lease. `task_id` and `trace` describe the caller; see `caller.js`.
+    /// Takes over a detached lease. `trace` comes from `tracing.js`.
     #[napi(catch_unwind)]
     pub fn resume(
         &self,
         env: Env,
         bridge: &Bridge,
         detached: String,
-        task_id: Option<f64>,
         trace: Option<String>,
     ) -> Result<CallResult, NativeError> {
-        let caller = arguments::caller(task_id.map(|task_id| task_id as u64), trace.as_deref());
-        bridge.run(env, false, Call::new(self.0.resume(detached, caller, pending())))
+        bridge.run(env, false, Call::new(self.0.resume(detached, trace, pending())))
     }
 
     /// Returns the state of one name in the backend.

@@ -1,7 +1,6 @@
 //! The native part of a lock.
 
 use fencelock::fence;
-use fencelock_shared::arguments;
 use fencelock_shared::{javascript, operation};
 use napi::Env;
 use napi_derive::napi;
@@ -32,10 +31,8 @@ impl Lock {
         })
     }
 
-    /// Waits for the lock. `timeout` overrides the lock's own. `task_id` and `trace` describe the
-    /// caller; see `caller.js`.
+    /// Waits for the lock. `timeout` overrides the lock's own. `trace` comes from `tracing.js`.
     #[napi(catch_unwind)]
-    #[allow(clippy::too_many_arguments)] // for JavaScript, where most are optional
     pub fn acquire(
         &self,
         env: Env,
@@ -43,12 +40,10 @@ impl Lock {
         blocking: bool,
         timeout: Option<f64>,
         cancel: Option<&Cancel>,
-        task_id: Option<f64>,
         trace: Option<String>,
     ) -> Result<CallResult, NativeError> {
         let timeout = javascript::timeout(timeout).map_err(|e| to_native_error(&e))?;
-        let caller = arguments::caller(task_id.map(|task_id| task_id as u64), trace.as_deref());
-        let work = self.0.acquire(caller, timeout.into(), Cancel::cancelled(cancel));
+        let work = self.0.acquire(trace, timeout.into(), Cancel::cancelled(cancel));
         bridge.run(env, blocking, Call::new(work))
     }
 
@@ -59,10 +54,8 @@ impl Lock {
         env: Env,
         bridge: &Bridge,
         blocking: bool,
-        task_id: Option<f64>,
         trace: Option<String>,
     ) -> Result<CallResult, NativeError> {
-        let caller = arguments::caller(task_id.map(|task_id| task_id as u64), trace.as_deref());
-        bridge.run(env, blocking, Call::new(self.0.try_acquire(caller)))
+        bridge.run(env, blocking, Call::new(self.0.try_acquire(trace)))
     }
 }

@@ -10,7 +10,6 @@ import {
   lost,
   onEach,
   ownRedis,
-  Program,
   SLOW,
   test,
   uniqueName,
@@ -244,17 +243,4 @@ test('g7 leaving never throws UnavailableError; an explicit release does', {
   await waitUntil(async () => (await client.inspect(lock.name)).state === 'free')
   await assert.rejects(short.release(), LockLostError) // asks the backend again
   await client.close()
-})
-
-test("a finished block leaves no hook on the process's promises", async (t) => {
-  // Node only gives a promise an id while a hook is enabled.
-  const code = `
-    import { executionAsyncId } from 'node:async_hooks'
-    const client = await fencelock.connect('memory:')
-    await client.lock('a').using(() => {})
-    await new Promise(setImmediate)
-    const id = executionAsyncId()
-    await null
-    console.log(executionAsyncId() === id)`
-  assert.equal(await new Program(t, code).line(), 'true')
 })

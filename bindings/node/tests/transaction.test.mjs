@@ -17,7 +17,7 @@ import {
   SELL,
   shop,
 } from './databases.mjs'
-import { SLOW, serverUrl, test, waitUntil } from './support.mjs'
+import { Program, SLOW, serverUrl, test, waitUntil } from './support.mjs'
 
 /** Checks that the lock is free at once. */
 async function assertReleased(lock) {
@@ -272,4 +272,21 @@ test("g11: a faulty adapter can't hide an error", async (t) => {
     run({ begin: swallowing }, (tx) => tx.query('SELECT * FROM nowhere')),
     /nowhere/,
   )
+})
+
+test("a finished transaction leaves no hook on the process's promises", async (t) => {
+  const { url } = await shop(t, 'postgresql')
+  // Node only gives a promise an id while a hook is enabled.
+  const code = `
+    import { executionAsyncId } from 'node:async_hooks'
+    import pg from 'pg'
+    const pool = new pg.Pool({ connectionString: process.argv[1] })
+    const client = await fencelock.connect('memory:')
+    await client.lock('a').using((lease) => lease.transaction(pool, () => {}))
+    await pool.end()
+    await new Promise(setImmediate)
+    const id = executionAsyncId()
+    await null
+    console.log(executionAsyncId() === id)`
+  assert.equal(await new Program(t, code, url).line(), 'true')
 })

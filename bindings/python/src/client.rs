@@ -74,12 +74,11 @@ impl Client {
     fn resume(
         &self,
         detached: &Bound<'_, PyAny>,
-        task_id: Option<u64>,
-        trace: Option<&str>,
+        trace: Option<String>,
     ) -> Result<Call, CallError> {
         let detached = convert::text(detached, "the detached lease")?;
         let cancel = CancelToken::default();
-        let work = self.0.resume(detached, arguments::caller(task_id, trace), cancel.cancelled());
+        let work = self.0.resume(detached, trace, cancel.cancelled());
         Ok(Call::interruptible(cancel, work))
     }
 

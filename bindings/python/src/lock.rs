@@ -1,7 +1,6 @@
 //! The native part of a lock.
 
 use fencelock::CallTimeout;
-use fencelock_shared::arguments;
 use fencelock_shared::{CancelToken, operation};
 use pyo3::prelude::*;
 
@@ -29,13 +28,12 @@ impl Lock {
         self.0.timeout().map(|timeout| timeout.as_secs_f64())
     }
 
-    /// Waits for the lock. `task_id` and `trace` describe the caller; see `_caller.py`.
+    /// Waits for the lock. `trace` comes from `_caller.py`.
     fn acquire(
         &self,
         use_lock_timeout: bool,
         timeout: &Bound<'_, PyAny>,
-        task_id: Option<u64>,
-        trace: Option<&str>,
+        trace: Option<String>,
     ) -> Result<Call, CallError> {
         let timeout = if use_lock_timeout {
             CallTimeout::NotGiven
@@ -43,13 +41,12 @@ impl Lock {
             convert::timeout(timeout)?.map_or(CallTimeout::Forever, CallTimeout::After)
         };
         let cancel = CancelToken::default();
-        let caller = arguments::caller(task_id, trace);
-        let work = self.0.acquire(caller, timeout, cancel.cancelled());
+        let work = self.0.acquire(trace, timeout, cancel.cancelled());
         Ok(Call::interruptible(cancel, work))
     }
 
-    fn try_acquire(&self, task_id: Option<u64>, trace: Option<&str>) -> Call {
-        Call::new(self.0.try_acquire(arguments::caller(task_id, trace)))
+    fn try_acquire(&self, trace: Option<String>) -> Call {
+        Call::new(self.0.try_acquire(trace))
     }
 
     fn hand_over_if_free(&self) -> Result<(), CallError> {

@@ -1,18 +1,6 @@
-//! Converts the numbers of a host to a caller and to a limit.
+//! Converts a number of the host to a limit.
 
-use fencelock::{Caller, Error, ErrorKind, Result};
-
-/// Returns the [`Caller`] for the number that a host gives: `None` if no thread or task waits for
-/// the call, 0 for the current thread, or the number of a task. `trace` has the format of the
-/// header `traceparent`.
-pub fn caller(task_id: Option<u64>, trace: Option<&str>) -> Caller {
-    let caller = match task_id {
-        None => Caller::default(),
-        Some(0) => Caller::here(),
-        Some(task) => Caller::task(task),
-    };
-    caller.in_trace(trace)
-}
+use fencelock::{Error, ErrorKind, Result};
 
 /// Converts a number of the host to the limit of a lock.
 ///

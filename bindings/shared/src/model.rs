@@ -1,4 +1,4 @@
-//! Lock info, statistics, guarantees and deadlocks, in the form in which every binding gets them.
+//! Lock info, statistics and guarantees, in the form in which every binding gets them.
 //!
 //! Python, Node and Java read this model as JSON and fill their own types by field name. C's
 //! getters read it directly, and uniffi exports it as records. The command prints it with `--json`,
@@ -49,7 +49,6 @@ pub struct HolderInfo {
     pub ttl_left_ms: Option<i64>,
     pub limit: Option<u32>,
     pub metadata: Option<String>,
-    pub task_id: Option<String>,
     pub trace: Option<String>,
 }
 
@@ -58,16 +57,7 @@ pub struct WaiterInfo {
     pub owner: String,
     pub waiting_ms: i64,
     pub metadata: Option<String>,
-    pub task_id: Option<String>,
     pub trace: Option<String>,
-}
-
-/// One wait of a deadlock. A deadlock is a list of these.
-#[derive(Debug, Serialize)]
-pub struct WaitEdge {
-    pub name: String,
-    pub waiter: WaiterInfo,
-    pub holder: HolderInfo,
 }
 
 #[derive(Debug, Deserialize, Serialize)]
@@ -172,7 +162,6 @@ impl ToModel for fencelock::HolderInfo {
             ttl_left_ms: self.ttl_left.map(to_millis),
             limit: self.limit,
             metadata: self.metadata.clone(),
-            task_id: self.task_id.clone(),
             trace: self.trace.clone(),
         }
     }
@@ -186,22 +175,8 @@ impl ToModel for fencelock::WaiterInfo {
             owner: self.owner.clone(),
             waiting_ms: to_millis(self.waiting),
             metadata: self.metadata.clone(),
-            task_id: self.task_id.clone(),
             trace: self.trace.clone(),
         }
-    }
-}
-
-impl ToModel for fencelock::Deadlock {
-    type Model = Vec<WaitEdge>;
-
-    fn to_model(&self) -> Vec<WaitEdge> {
-        let edges = self.cycle.iter().map(|edge| WaitEdge {
-            name: edge.name.clone(),
-            waiter: edge.waiter.to_model(),
-            holder: edge.holder.to_model(),
-        });
-        edges.collect()
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::fmt::Debug;
 
-use fencelock::{Caller, ClientOptions, LockOptions};
+use fencelock::{ClientOptions, LockOptions};
 use fencelock_shared::OpenClient;
 use fencelock_shared::model::{Guarantee, LockInfo, Stats, ToModel};
 use fencelock_shared::operation::{start, wait};
@@ -28,9 +28,8 @@ fn the_sample_has_every_field_of_the_model() {
 fn the_model_has_every_field_of_the_core() {
     let client = wait(OpenClient::connect(Some("memory:".into()), ClientOptions::new())).unwrap();
     let lock = client.lock(["a"], LockOptions::new()).unwrap();
-    let _lease = wait(lock.try_acquire(Caller::here())).unwrap();
-    let waiter =
-        start(lock.acquire(Caller::here(), None.into(), std::future::pending()), drop).unwrap();
+    let _lease = wait(lock.try_acquire(None)).unwrap();
+    let waiter = start(lock.acquire(None, None.into(), std::future::pending()), drop).unwrap();
     let inspect = || wait(client.inspect("a".into())).unwrap();
     while inspect().queue.is_empty() {
         std::thread::yield_now();

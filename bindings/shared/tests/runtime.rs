@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use fencelock::{Caller, ClientOptions, ErrorKind, LockOptions};
+use fencelock::{ClientOptions, ErrorKind, LockOptions};
 use fencelock_shared::operation::wait;
 use fencelock_shared::{CancelToken, OpenClient, Runtime, runtime};
 
@@ -13,11 +13,9 @@ fn g7_exit_releases_leases_ends_waits_and_rejects_new_work_slow() {
         || wait(OpenClient::connect(Some("memory:exit".to_owned()), ClientOptions::new()));
     let client = connect().unwrap();
     let lock = client.lock(["a"], LockOptions::new()).unwrap();
-    let lease = wait(lock.acquire(Caller::here(), None.into(), CancelToken::default().cancelled()))
-        .unwrap();
+    let lease = wait(lock.acquire(None, None.into(), CancelToken::default().cancelled())).unwrap();
     let waiter = std::thread::spawn(move || {
-        wait(lock.acquire(Caller::here(), None.into(), CancelToken::default().cancelled()))
-            .map(drop)
+        wait(lock.acquire(None, None.into(), CancelToken::default().cancelled())).map(drop)
     });
     while wait(client.inspect("a".to_owned())).unwrap().queue.is_empty() {
         std::thread::sleep(Duration::from_millis(1));
@@ -35,5 +33,5 @@ fn g7_exit_releases_leases_ends_waits_and_rejects_new_work_slow() {
 
     runtime::reopen();
     let lock = connect().unwrap().lock(["a"], LockOptions::new()).unwrap();
-    assert!(wait(lock.try_acquire(Caller::here())).unwrap().is_some(), "released at exit");
+    assert!(wait(lock.try_acquire(None)).unwrap().is_some(), "released at exit");
 }

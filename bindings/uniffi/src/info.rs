@@ -37,7 +37,6 @@ struct HolderInfo {
     ttl_left_ms: Option<i64>,
     limit: Option<u32>,
     metadata: Option<String>,
-    task_id: Option<String>,
     trace: Option<String>,
 }
 
@@ -46,7 +45,6 @@ struct WaiterInfo {
     owner: String,
     waiting_ms: i64,
     metadata: Option<String>,
-    task_id: Option<String>,
     trace: Option<String>,
 }
 

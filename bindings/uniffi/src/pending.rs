@@ -8,7 +8,6 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use fencelock::Caller;
 use fencelock_shared::model::{ErrorInfo, HolderInfo, ToModel};
 use fencelock_shared::{CancelToken, OpenClient, operation};
 
@@ -75,16 +74,14 @@ impl PendingAcquire {
     /// Waits until there is a lease to take. Returns false if this is a single attempt and the
     /// lock is taken.
     pub async fn granted(&self) -> Result<bool, FencelockError> {
-        // The host has no numeric ids for its coroutines.
-        let caller = Caller::default();
         let lease = match &self.mode {
-            AcquireMode::Once(lock) => run(lock.try_acquire(caller)).await?,
+            AcquireMode::Once(lock) => run(lock.try_acquire(None)).await?,
             AcquireMode::Resume(client, detached) => {
-                Some(run(client.resume(detached.clone(), caller, self.cancel.cancelled())).await?)
+                Some(run(client.resume(detached.clone(), None, self.cancel.cancelled())).await?)
             }
             AcquireMode::Wait(lock, limit) => {
                 let outcome =
-                    run(lock.acquire(caller, (*limit).into(), self.cancel.cancelled())).await;
+                    run(lock.acquire(None, (*limit).into(), self.cancel.cancelled())).await;
                 if let Err(FencelockError::Timeout(error)) = &outcome {
                     let ErrorInfo { holder, ahead, .. } = error.to_model();
                     self.timeout_info.put(Some(TimeoutInfo { holder, ahead }));

@@ -164,9 +164,9 @@ class Cancel {
 }
 
 class Lock extends Handle {
-  acquire(_, isBlocking, timeout, cancel, taskId, trace) {
+  acquire(_, isBlocking, timeout, cancel, trace) {
     rejectBlocking(isBlocking, 'await lock.acquire()')
-    const id = this.#beginWait('acquire', [time(timeout), taskId, trace])
+    const id = this.#beginWait('acquire', [time(timeout), trace])
     if (cancel !== undefined) {
       cancel.cancel = () => {
         if (!this.instance.failure) this.instance.call('cancel', id)
@@ -176,9 +176,9 @@ class Lock extends Handle {
     return id
   }
 
-  tryAcquire(_, isBlocking, taskId, trace) {
+  tryAcquire(_, isBlocking, trace) {
     rejectBlocking(isBlocking, 'await lock.tryAcquire()')
-    return this.#beginWait('tryAcquire', [taskId, trace])
+    return this.#beginWait('tryAcquire', [trace])
   }
 
   #beginWait(name, args) {

@@ -9,7 +9,6 @@ use std::rc::Rc;
 
 use fencelock::fence::{self, Action, DatabaseError};
 use fencelock::{Client, Error, Lease, LeaseEnd, Lock, Result};
-use fencelock_shared::arguments;
 use fencelock_shared::javascript::{self, Options, millis};
 use fencelock_shared::model::ToModel;
 use serde::Deserialize;
@@ -45,10 +44,10 @@ pub(crate) enum Call {
     Close(CallId, Handle, bool),
     IsClosed((Handle,)),
 
-    /// The last two arguments are the caller's task id and its trace.
-    Acquire(CallId, Handle, Timeout, Option<u64>, Option<String>),
-    TryAcquire(CallId, Handle, Option<u64>, Option<String>),
-    Resume(CallId, Handle, String, Option<u64>, Option<String>),
+    /// The last argument is the caller's trace.
+    Acquire(CallId, Handle, Timeout, Option<String>),
+    TryAcquire(CallId, Handle, Option<String>),
+    Resume(CallId, Handle, String, Option<String>),
     Cancel((CallId,)),
 
     State((Handle,)),
@@ -121,8 +120,8 @@ pub(crate) fn make(call: Call) -> Result<Value> {
         }),
         Call::IsClosed((of,)) => client(of).is_closed().into(),
 
-        Call::Acquire(id, of, time, task, trace) => {
-            let lock = get::<Lock>(of).called_by(arguments::caller(task, trace.as_deref()));
+        Call::Acquire(id, of, time, trace) => {
+            let lock = get::<Lock>(of).in_trace(&trace.unwrap_or_default());
             let (time, cancel) = (timeout(time)?, CancellationToken::new());
             WAITS.with_borrow_mut(|waits| waits.insert(id, cancel.clone()));
             begin(id, async move {
@@ -131,16 +130,13 @@ pub(crate) fn make(call: Call) -> Result<Value> {
                 lease.map(add_lease)
             })
         }
-        Call::TryAcquire(id, of, task, trace) => {
-            let lock = get::<Lock>(of).called_by(arguments::caller(task, trace.as_deref()));
+        Call::TryAcquire(id, of, trace) => {
+            let lock = get::<Lock>(of).in_trace(&trace.unwrap_or_default());
             begin(id, async move { Ok(lock.try_acquire().await?.map(add_lease)) })
         }
-        Call::Resume(id, of, detached, task, trace) => {
-            begin_on(id, of, async move |it: &Client| {
-                let caller = arguments::caller(task, trace.as_deref());
-                it.resume_unless(&detached, caller, pending()).await.map(add_lease)
-            })
-        }
+        Call::Resume(id, of, detached, trace) => begin_on(id, of, async move |it: &Client| {
+            it.resume_unless(&detached, trace.as_deref(), pending()).await.map(add_lease)
+        }),
         Call::Cancel((id,)) => {
             WAITS.with_borrow(|waits| waits.get(&id).map(|it| it.cancel())).into()
         }

@@ -122,7 +122,7 @@ pub(crate) trait Backend: Send + Sync + 'static {
 
     /// Gives an exclusive lease to a new owner for a full ttl, with a new token, in one step.
     ///
-    /// If the lease already has that owner id, it keeps its token and only takes the new metadata.
+    /// If the lease already has that owner id, as after a retry, it keeps its token.
     /// The reply is `Busy` if the lease has ended, or if the new owner id has a tombstone.
     fn transfer(&self, _from: Predecessor, _to: &Arc<LockRequest>) -> ReplyFuture<AcquireReply> {
         let error = Error::new(ErrorKind::Unsupported, "this backend can't transfer a lease");

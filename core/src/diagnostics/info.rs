@@ -71,13 +71,13 @@ impl LockInfo {
         mut queue: Vec<WaiterInfo>,
     ) -> Self {
         for holder in &mut holders {
-            if let Some(caller) = take_task_id_and_trace(&mut holder.metadata) {
-                (holder.task_id, holder.trace) = caller;
+            if let Some(trace) = take_trace(&mut holder.metadata) {
+                holder.trace = Some(trace);
             }
         }
         for waiter in &mut queue {
-            if let Some(caller) = take_task_id_and_trace(&mut waiter.metadata) {
-                (waiter.task_id, waiter.trace) = caller;
+            if let Some(trace) = take_trace(&mut waiter.metadata) {
+                waiter.trace = Some(trace);
             }
         }
         let first = holders.first();
@@ -101,17 +101,13 @@ impl LockInfo {
     }
 }
 
-/// Removes the task id and the trace from stored metadata, and returns them.
+/// Cuts stored metadata down to the user's text, and returns the trace that followed the text.
 ///
-/// Both are stored after the user's text, separated from it by a line break. Returns `None` if
-/// there is no line break.
-pub(crate) fn take_task_id_and_trace(
-    text: &mut Option<String>,
-) -> Option<(Option<String>, Option<String>)> {
+/// The first field after the line break is reserved, so its content is ignored.
+fn take_trace(text: &mut Option<String>) -> Option<String> {
     let text = text.as_mut()?;
-    let caller = text.split_off(text.find('\n')?);
-    let mut fields = caller[1..].split(' ').map(str::to_owned);
-    Some((fields.next().filter(|task_id| task_id != "-"), fields.next()))
+    let fields = text.split_off(text.find('\n')?);
+    fields.split(' ').nth(1).map(str::to_owned)
 }
 
 /// One holder of a lock.
@@ -134,8 +130,6 @@ pub struct HolderInfo {
     pub limit: Option<u32>,
     /// The metadata of the holder.
     pub metadata: Option<String>,
-    /// The id of the thread or task that acquired the lease.
-    pub task_id: Option<String>,
     /// The trace in which the lease was acquired, as a W3C `traceparent` value.
     pub trace: Option<String>,
 }
@@ -150,8 +144,28 @@ pub struct WaiterInfo {
     pub waiting: Duration,
     /// The metadata of the waiter.
     pub metadata: Option<String>,
-    /// The id of the waiting thread or task.
-    pub task_id: Option<String>,
     /// The waiter's trace, as a W3C `traceparent` value.
     pub trace: Option<String>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_metadata_parses_with_any_content_in_its_reserved_field() {
+        for (stored, trace) in [
+            ("a job", None),
+            ("a job\n- trace", Some("trace")),
+            ("a job\n00000000000000ab-1f", None),
+            ("a job\n00000000000000ab-1f trace", Some("trace")),
+        ] {
+            let holder = HolderInfo { metadata: Some(stored.into()), ..HolderInfo::default() };
+            let waiter = WaiterInfo { metadata: Some(stored.into()), ..WaiterInfo::default() };
+            let LockInfo { holders, queue, .. } = LockInfo::new("a", vec![holder], vec![waiter]);
+            let expected = (Some("a job"), trace);
+            assert_eq!((holders[0].metadata.as_deref(), holders[0].trace.as_deref()), expected);
+            assert_eq!((queue[0].metadata.as_deref(), queue[0].trace.as_deref()), expected);
+        }
+    }
 }

@@ -2,7 +2,6 @@
 //!
 //! The locking protocol never depends on these reports.
 
-pub(crate) mod deadlock;
 pub(crate) mod describe;
 pub(crate) mod guarantees;
 pub(crate) mod info;

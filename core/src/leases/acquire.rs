@@ -17,7 +17,6 @@ use crate::name::Name;
 use crate::options::LockOptions;
 use crate::protocol::messages::{AcquireMode, LockRequest, Predecessor};
 use crate::protocol::owner::OwnerId;
-use crate::runtime::caller::Caller;
 use crate::runtime::clock::Instant;
 
 /// The validated names and options of a lock.
@@ -54,17 +53,17 @@ impl LockSpec {
     pub(crate) async fn acquire(
         &self,
         client: &Arc<ClientInner>,
-        caller: &Caller,
+        trace: Option<&Arc<str>>,
         mode: AcquireMode,
         timeout: Option<Duration>,
         cancelled: impl Future<Output = ()> + Send,
     ) -> Result<Option<LeaseGuard>> {
         let cancelled = pin!(cancelled);
         let [name] = &*self.names else {
-            return Box::pin(self.acquire_all(client, caller, mode, timeout, cancelled)).await;
+            return Box::pin(self.acquire_all(client, trace, mode, timeout, cancelled)).await;
         };
         let (options, resumes) = (&self.options, self.resumes);
-        let args = AcquireArgs { name, options, caller, mode, timeout, resumes };
+        let args = AcquireArgs { name, options, trace, mode, timeout, resumes };
         self.acquire_one(client, args, cancelled).await
     }
 
@@ -72,7 +71,7 @@ impl LockSpec {
     async fn acquire_all(
         &self,
         client: &Arc<ClientInner>,
-        caller: &Caller,
+        trace: Option<&Arc<str>>,
         mode: AcquireMode,
         timeout: Option<Duration>,
         mut cancelled: Pin<&mut (impl Future<Output = ()> + Send)>,
@@ -89,7 +88,7 @@ impl LockSpec {
             for name in &self.names {
                 let timeout = deadline.map(|deadline| Instant::now().until(deadline));
                 let options = &interim_options;
-                let args = AcquireArgs { name, options, caller, mode, timeout, resumes: None };
+                let args = AcquireArgs { name, options, trace, mode, timeout, resumes: None };
                 let lease = match self.acquire_one(client, args, cancelled.as_mut()).await {
                     Ok(Some(lease)) => lease,
                     result => {

@@ -112,7 +112,6 @@ impl LocalQueues {
             owner: local.owner.to_string(),
             waiting: call.started.until(now),
             metadata: Some(local.metadata.text.to_string()),
-            task_id: local.metadata.task_id.map(|id| id.to_string()),
             trace: local.metadata.trace.as_deref().map(str::to_owned),
         }));
     }

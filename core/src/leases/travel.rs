@@ -3,18 +3,14 @@
 //! A detach is a renewal, after which the client forgets the lease. So a detach that fails changes
 //! nothing. A resume is an acquire whose request is a transfer, with the same retries and cleanup.
 
-use std::sync::Arc;
-
 use super::acquire::LockSpec;
-use super::client_inner::ClientInner;
 use super::guard::LeaseGuard;
 use crate::config::settings::{BackendKind, Settings};
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::LockOptions;
 use crate::protocol::detached::{DetachedLease, checksum};
-use crate::protocol::messages::{LockRequest, Predecessor, ReleaseReply};
-use crate::protocol::owner::OwnerMetadata;
-use crate::runtime::clock::{Instant, with_timeout};
+use crate::protocol::messages::{LockRequest, Predecessor};
+use crate::runtime::clock::Instant;
 
 impl LeaseGuard {
     pub(crate) async fn detach(&self) -> Result<String> {
@@ -31,7 +27,6 @@ impl LeaseGuard {
         }
         self.client.registry.unregister(owner);
         let lease = Predecessor { owner, token: held.token, needs_tombstone: held.needs_tombstone };
-        clear_task_id(&self.client, &held.waiter, lease);
         let detached = DetachedLease {
             scope,
             lease,
@@ -97,17 +92,4 @@ fn scope(settings: &Settings) -> Result<u32> {
             format!("detach and resume are not supported by {other}; use Redis or MongoDB"),
         )),
     }
-}
-
-/// Removes the task id from the stored lease, in the background. If that task waits for the lock
-/// again, it would otherwise look deadlocked. Only diagnostics need this, so one attempt is enough.
-fn clear_task_id(client: &ClientInner, waiter: &LockRequest, lease: Predecessor) {
-    let metadata = OwnerMetadata { task_id: None, ..waiter.metadata.clone() };
-    let anonymous = Arc::new(LockRequest { name: waiter.name.clone(), metadata, ..*waiter });
-    let request = client.backend.transfer(lease, &anonymous);
-    let timeout = client.settings.request_timeout;
-    client.spawn_cleanup(async move {
-        let _ = with_timeout(timeout, request).await;
-        Ok(ReleaseReply::Released)
-    });
 }

@@ -29,14 +29,13 @@ use crate::protocol::local_queue::{Call, Ending, Stage, Turn};
 use crate::protocol::messages::{AcquireMode, AcquireReply, LockRequest, Predecessor};
 use crate::protocol::owner::{OwnerId, OwnerMetadata};
 use crate::protocol::waiter::{Action, Event, Grant, Leftover, WaitConfig, WaitMachine};
-use crate::runtime::caller::Caller;
 use crate::runtime::clock::{Instant, sleep};
 
 /// The arguments for acquiring one name.
 pub(super) struct AcquireArgs<'a> {
     pub(super) name: &'a Name,
     pub(super) options: &'a LockOptions,
-    pub(super) caller: &'a Caller,
+    pub(super) trace: Option<&'a Arc<str>>,
     pub(super) mode: AcquireMode,
     pub(super) timeout: Option<Duration>,
     pub(super) resumes: Option<Predecessor>,
@@ -73,7 +72,7 @@ impl<'a> Acquire<'a> {
         counters: &'a Arc<Counters>,
         now: Instant,
     ) -> Self {
-        let &AcquireArgs { name, options, caller, mode, timeout, resumes } = args;
+        let &AcquireArgs { name, options, trace, mode, timeout, resumes } = args;
         let config = WaitConfig {
             name: name.clone(),
             ttl: options.ttl,
@@ -97,15 +96,13 @@ impl<'a> Acquire<'a> {
             started: now,
             deadline: wait.acquire_deadline(),
         };
-        let mut metadata =
-            caller.metadata(options.metadata.as_ref().unwrap_or(&client.metadata).clone());
+        let text = options.metadata.as_ref().unwrap_or(&client.metadata).clone();
+        let metadata = OwnerMetadata { text, trace: trace.cloned() };
         let (entry, turn) = match resumes {
             // The local waiters wait for this very lease, so its resume must not wait for them.
             Some(_) => (QueueEntry::outside_queue(name), None),
             None => client.local_queues.join(name, call, &metadata),
         };
-        // A cohort's first caller may wait again during its grant, which would look like a deadlock.
-        metadata.task_id.take_if(|_| cohort_key.is_some());
         Acquire {
             client,
             name,

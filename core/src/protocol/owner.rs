@@ -79,28 +79,19 @@ impl FromStr for ClientId {
     }
 }
 
-/// The id of a thread or task, which is unique across processes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct TaskId {
-    /// A random id for the process that runs the task.
-    pub(crate) process: ClientId,
-    pub(crate) number: u64,
-}
-
-impl fmt::Display for TaskId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{:x}", self.process, self.number)
-    }
+/// Returns the value of a W3C `traceparent` header, or `None` for text in any other format.
+pub(crate) fn parse_trace(text: &str) -> Option<Arc<str>> {
+    let is_trace = text.len() == 55 && text.bytes().all(|b| b.is_ascii_hexdigit() || b == b'-');
+    is_trace.then(|| text.into())
 }
 
 /// The description of a waiter that `inspect` shows.
 ///
-/// Backends store it as one string: `text`, a newline, the task id and the trace. This is
-/// unambiguous, because `text` can't contain a newline.
+/// Backends store it as one string. If there is a trace, `text` is followed by a newline, a reserved
+/// field that is empty (`-`), a space and the trace. `text` itself can't contain a newline.
 #[derive(Clone, Debug)]
 pub(crate) struct OwnerMetadata {
     pub(crate) text: Arc<str>,
-    pub(crate) task_id: Option<TaskId>,
     /// The value of a `traceparent` header.
     pub(crate) trace: Option<Arc<str>>,
 }
@@ -108,18 +99,13 @@ pub(crate) struct OwnerMetadata {
 impl fmt::Display for OwnerMetadata {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.text)?;
-        match self.task_id {
-            Some(task_id) => write!(f, "\n{task_id}")?,
-            None if self.trace.is_some() => f.write_str("\n-")?,
-            None => {}
-        }
-        self.trace.as_ref().map_or(Ok(()), |trace| write!(f, " {trace}"))
+        self.trace.as_ref().map_or(Ok(()), |trace| write!(f, "\n- {trace}"))
     }
 }
 
 impl From<&str> for OwnerMetadata {
     fn from(text: &str) -> Self {
-        OwnerMetadata { text: text.into(), task_id: None, trace: None }
+        OwnerMetadata { text: text.into(), trace: None }
     }
 }
 
@@ -164,13 +150,17 @@ mod tests {
 
     #[test]
     fn the_stored_form_of_metadata_is_stable() {
-        let task = TaskId { process: ClientId::from_bits(0xab), number: 31 };
-        for (task_id, trace, stored) in [
-            (None, None, "job"),
-            (Some(task), None, "job\n00000000000000ab-1f"),
-            (None, Some("trace".into()), "job\n- trace"),
-        ] {
-            assert_eq!(OwnerMetadata { task_id, trace, .."job".into() }.to_string(), stored);
+        for (trace, stored) in [(None, "job"), (Some("trace".into()), "job\n- trace")] {
+            assert_eq!(OwnerMetadata { trace, .."job".into() }.to_string(), stored);
+        }
+    }
+
+    #[test]
+    fn only_a_traceparent_is_a_trace() {
+        let trace = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
+        assert_eq!(parse_trace(trace).as_deref(), Some(trace));
+        for bad in ["", &trace[1..], &trace.replace('-', " ")] {
+            assert_eq!(parse_trace(bad), None, "{bad}");
         }
     }
 }

@@ -2,7 +2,6 @@
 //!
 //! Each platform has a module. `system` is that of this build, and all export the same items.
 
-pub(crate) mod caller;
 pub(crate) mod clock;
 pub mod engine;
 pub(crate) mod fork;

@@ -33,7 +33,6 @@ between_processes!(
     #[ignore = "slow: make test-core"]
     g2_a_successor_is_renewed_until_its_own_max_hold_slow,
     g12_a_successor_travels_and_its_cohort_waits,
-    a_first_caller_that_waits_again_is_no_deadlock,
 );
 
 fn unfair(client: &Client) -> Lock {
@@ -210,13 +209,6 @@ async fn g2_a_successor_is_renewed_until_its_own_max_hold_slow(fixture: Fixture)
     let (_first, next) = hand_over(&lock).await;
     expect_soon("the loss", next.lost()).await;
     assert!(start.elapsed() >= ms(6_000));
-}
-
-async fn a_first_caller_that_waits_again_is_no_deadlock(fixture: Fixture) {
-    let client = fixture.client().await;
-    let _leases = hand_over(&unfair(&client)).await;
-    let _again = waiter(&unfair(&client));
-    assert_eq!(client.deadlocks().await.unwrap(), []);
 }
 
 async fn g12_a_successor_travels_and_its_cohort_waits(fixture: Fixture) {

@@ -21,7 +21,6 @@ on_each_backend!(
     a_crowd_on_many_names_is_served,
     #[ignore = "slow: make test-core"]
     a_backlog_of_first_requests_holds_up_no_release_slow,
-    a_deadlock_behind_a_crowd_is_found_by_its_own_client,
     #[ignore = "slow: make test-core"]
     g5_the_readers_of_a_client_enter_before_a_later_writer_slow,
     #[ignore = "slow: make test-core"]
@@ -34,8 +33,8 @@ on_each_backend!(
 
 /// Starts acquires in this order. Each runs in its own task.
 fn crowd(lock: &Lock, size: usize) -> Vec<JoinHandle<fencelock::Result<Lease>>> {
-    let start = |number| {
-        let lock = lock.called_by(fencelock::Caller::task(1 << 40 | number as u64));
+    let start = |_| {
+        let lock = lock.clone();
         let mut acquire = Box::pin(async move { lock.acquire().await });
         match acquire.as_mut().now_or_never() {
             Some(result) => tokio::spawn(async { result }),
@@ -203,16 +202,6 @@ async fn g7_close_ends_local_waits(fixture: Fixture) {
     for result in expect_soon("the end of all waits", join_all(crowd)).await {
         assert_eq!(result.unwrap().unwrap_err().kind(), ErrorKind::Closed);
     }
-}
-
-async fn a_deadlock_behind_a_crowd_is_found_by_its_own_client(fixture: Fixture) {
-    let client = fixture.client().await;
-    let lock = lock(&client, "a", ms(30_000)).called_by(fencelock::Caller::task(1 << 41));
-    let _lease = lock.acquire().await.unwrap();
-    let _crowd = crowd(&lock, 100);
-    tokio::spawn(async move { lock.acquire().await });
-    wait_until("the deadlock", || async { client.deadlocks().await.unwrap().len() == 1 }).await;
-    client.close().await;
 }
 
 async fn g5_the_readers_of_a_client_enter_before_a_later_writer_slow(fixture: Fixture) {

@@ -2,11 +2,9 @@
 
 use std::time::Duration;
 
-use fencelock::{Client, Error, ErrorKind, Lease, LockOptions, Stats};
+use fencelock::{Client, Error, ErrorKind, LockOptions, Stats};
 
-use crate::common::{
-    Fixture, HANG_TIMEOUT, expect_soon, lock, ms, on_each_backend, spawn_waiter, wait_until,
-};
+use crate::common::{Fixture, expect_soon, lock, ms, on_each_backend, spawn_waiter, wait_until};
 
 on_each_backend!(
     #[ignore = "slow: make test-core"]
@@ -14,8 +12,6 @@ on_each_backend!(
     a_single_attempt_names_the_holder,
     #[ignore = "slow: make test-core"]
     stats_count_waits_and_leases_slow,
-    #[ignore = "slow: make test-core"]
-    a_deadlock_names_the_tasks_that_wait_for_each_other_slow,
 );
 
 /// Returns a timeout error that names the holder.
@@ -102,43 +98,4 @@ async fn stats_count_waits_and_leases_slow(fixture: Fixture) {
     assert!(client.force_release("a").await.unwrap());
     expect_soon("the loss after a forced release", ended.lost()).await;
     assert_eq!((group_stats(&client, "").revoked, group_stats(&client, "").held), (1, 0));
-}
-
-/// Takes `first`, waits until the other task has its own lock, and then waits for `second`.
-async fn lock_in_order(
-    client: Client,
-    first: &str,
-    second: &str,
-    limit: Duration,
-) -> Option<String> {
-    let options = LockOptions::new().metadata(format!("holder of {first}"));
-    let first: Lease = client.lock_with(first, options.clone()).unwrap().acquire().await.unwrap();
-    wait_until("two leases", || async { client.inspect(second).await.unwrap().token.is_some() })
-        .await;
-    let waited = client.lock_with(second, options).unwrap().acquire_timeout(limit).await;
-    first.release().await.unwrap();
-    waited.err().map(|error| error.to_string())
-}
-
-async fn a_deadlock_names_the_tasks_that_wait_for_each_other_slow(fixture: Fixture) {
-    let (one, other) = (fixture.client().await, fixture.client().await);
-    let client = if fixture.url == "memory:" { one.clone() } else { fixture.client().await };
-    let short = tokio::spawn(lock_in_order(one, "a", "b", ms(8_000)));
-    let long = tokio::spawn(lock_in_order(other, "b", "a", HANG_TIMEOUT));
-    let found = expect_soon("a deadlock", async {
-        loop {
-            if let [found] = client.deadlocks().await.unwrap().as_slice() {
-                break found.to_string();
-            }
-            tokio::time::sleep(ms(10)).await;
-        }
-    })
-    .await;
-    for part in ["\"holder of a\" waits for \"b\"", "\"holder of b\" waits for \"a\""] {
-        assert!(found.contains(part), "{found}");
-    }
-    let error = short.await.unwrap().expect("a wait that has a time limit");
-    assert!(error.contains("not acquired within 8 s"), "{error}");
-    assert_eq!(long.await.unwrap(), None);
-    assert_eq!(client.deadlocks().await.unwrap(), []);
 }

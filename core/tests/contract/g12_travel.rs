@@ -29,7 +29,6 @@ on_backends_with_travel!(
     g12_one_of_many_concurrent_resumes_succeeds,
     g12_a_block_and_its_client_end_without_a_release,
     g12_a_resume_passes_the_local_queue,
-    g12_a_detached_lease_belongs_to_no_task,
     g12_a_long_renewal_lasts_until_the_resume,
     g12_the_blocking_api_detaches_and_resumes,
 );
@@ -77,18 +76,6 @@ async fn g12_a_resume_passes_the_local_queue(fixture: Fixture) {
     drop(expect_soon("the resume", client.resume(&detached)).await.unwrap());
     let turns = waiters.into_iter().map(async |waiter| drop(waiter.await.unwrap()));
     expect_soon("all turns", join_all(turns)).await;
-}
-
-/// Otherwise, `deadlocks` would report a task that waits for the lock that it has detached.
-async fn g12_a_detached_lease_belongs_to_no_task(fixture: Fixture) {
-    let client = fixture.client().await;
-    let holder = async || client.inspect("a").await.unwrap().holders.remove(0);
-    let lease = acquire(&client).await;
-    let detached = lease.detach().await.unwrap();
-    wait_until("a holder without a task", || async { holder().await.task_id.is_none() }).await;
-    assert_eq!(holder().await.token, Some(lease.token()));
-    let _lease = client.resume(&detached).await.unwrap();
-    assert!(holder().await.task_id.is_some());
 }
 
 async fn g12_a_long_renewal_lasts_until_the_resume(fixture: Fixture) {

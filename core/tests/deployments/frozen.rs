@@ -15,14 +15,13 @@ async fn check_calls_end(url: &str, freeze: impl FnOnce()) {
     let calls = async {
         tokio::join!(
             client.list(),
-            client.deadlocks(),
             client.inspect("a"),
             client.guarantees(),
             client.force_release("a"),
         )
     };
-    let (list, deadlocks, inspect, guarantees, force_release) = expect_soon("errors", calls).await;
-    for error in [list.err(), deadlocks.err(), inspect.err(), force_release.err()] {
+    let (list, inspect, guarantees, force_release) = expect_soon("errors", calls).await;
+    for error in [list.err(), inspect.err(), force_release.err()] {
         assert_eq!(error.map(|error| error.kind()), Some(ErrorKind::Unavailable));
     }
     // Some backends know their guarantees without a request.

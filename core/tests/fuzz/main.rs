@@ -147,7 +147,7 @@ async fn make_random_calls(rng: &mut Rng, client: &Client, name: &str, mut lease
         let Ok(lock) = client.lock_with(name, lock_options(rng)) else { continue };
         match (rng.u8(..10), leases.last()) {
             (0, _) => drop(call(client.inspect(name)).await),
-            (1, _) => drop(call(client.deadlocks()).await),
+            (1, _) => drop(call(client.list()).await),
             (2, _) => drop(call(client.guarantees()).await),
             (3, _) => drop(call(client.force_release(name)).await),
             (4, Some(lease)) => drop(call(lease.renew()).await),

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use fencelock::{Caller, Lock, LockOptions};
+use fencelock::{Lock, LockOptions};
 use futures_util::future::join_all;
 
 use crate::executor::{Process, cancel_after, chance, now, pick, sleep, sleep_until, up_to};
@@ -168,7 +168,7 @@ pub(crate) fn start<F: AsyncFnOnce(Lock) + 'static>(
     Process::new(1.0).spawn(async move {
         let client = workload::connect(&world, false).await.expect("all servers are up");
         let lock = client.lock_with("scenario", options).expect("the options are valid");
-        work(lock.called_by(Caller::default())).await;
+        work(lock).await;
         client.close().await;
     })
 }

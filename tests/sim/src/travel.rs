@@ -5,7 +5,7 @@ use std::future::pending;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
-use fencelock::{Caller, Client, ErrorKind, Lease, Lock, LockOptions};
+use fencelock::{Client, ErrorKind, Lease, Lock, LockOptions};
 use futures_util::future::join_all;
 
 use crate::executor::{Process, Time, cancel_after, chance, now, pick, sleep, up_to};
@@ -116,7 +116,7 @@ impl Trip {
 
     fn lock(&self, client: &Client) -> Lock {
         let lock = client.lock_with(NAME, LockOptions::new().ttl(self.world.plan.ttl));
-        lock.expect("the options are valid").called_by(Caller::default())
+        lock.expect("the options are valid")
     }
 
     /// Returns the time after which a call is cancelled.
@@ -192,7 +192,7 @@ impl Trip {
                 }
             });
         }
-        let resume = client.resume_unless(&job.text, Caller::default(), pending());
+        let resume = client.resume_unless(&job.text, None, pending());
         match cancel_after(self.patience(), resume).await {
             Some(Ok(lease)) => {
                 assert!(!job.has_run.replace(true), "travel: {} was resumed twice", job.text);

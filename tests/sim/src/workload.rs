@@ -3,7 +3,7 @@
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
-use fencelock::{Caller, Client, ClientOptions, Error, ErrorKind, Lease, Lock, LockOptions};
+use fencelock::{Client, ClientOptions, Error, ErrorKind, Lease, Lock, LockOptions};
 use futures_util::future::join_all;
 use tokio::sync::{mpsc, oneshot};
 
@@ -280,8 +280,7 @@ fn new_call(world: &World, client: &Client, work: Work) -> (usize, Lock) {
         was_binding: false,
         requests: 0,
     });
-    // The id of a thread would differ between two runs of a seed.
-    (id, lock.called_by(Caller::default()))
+    (id, lock)
 }
 
 async fn acquire(world: &Rc<World>, id: usize, lock: &Lock) -> Option<Lease> {

@@ -153,37 +153,20 @@ fn a_closed_output_pipe_is_not_an_error() {
 }
 
 #[test]
-fn deadlocks_names_the_cycle_and_top_shows_its_locks() {
+fn top_shows_each_lock_with_its_waiters() {
     let fixture = Fixture::file();
-    fixture.run(&["deadlocks"]).assert_silent(0);
     let client = fencelock::blocking::Client::connect(&fixture.url).unwrap();
-    let both_hold = std::sync::Arc::new(std::sync::Barrier::new(2));
-    let lock_both = |first: &str, second: &str| {
-        let [first, second] = [first, second].map(|name| client.lock(name).unwrap());
-        let both_hold = both_hold.clone();
-        std::thread::spawn(move || {
-            let first = first.acquire().unwrap();
-            both_hold.wait();
-            // The client's end also ends this wait.
-            second.acquire().map(drop).unwrap_err();
-            drop(first);
-        })
-    };
-    let threads = [lock_both("a", "b"), lock_both("b", "a")];
+    let leases = ["a", "b"].map(|name| client.lock(name).unwrap().acquire().unwrap());
+    let lock = client.lock_with("a", fencelock::LockOptions::new().metadata("next")).unwrap();
+    let waiter = std::thread::spawn(move || lock.acquire().map(drop));
     fixture.wait_for_queue("a", 1);
-    fixture.wait_for_queue("b", 1);
-    let found = fixture.run(&["deadlocks"]);
-    assert!(found.code() == 1 && found.output.contains("waits for \"a\""), "{found:?}");
-    let found: Value = serde_json::from_str(&fixture.run(&["deadlocks", "--json"]).output).unwrap();
-    assert_eq!(found[0].as_array().unwrap().len(), 2, "{found}");
     let top = fixture.run(&["top", "--once"]).output;
     assert!(top.starts_with("NAME") && top.lines().count() == 3, "{top}");
     let top: Value =
         serde_json::from_str(&fixture.run(&["top", "--once", "--json"]).output).unwrap();
-    let task_ids = [0, 1].map(|number| &found[0][number]["waiter"]["task_id"]);
-    assert!(task_ids.contains(&&top[0]["queue"][0]["task_id"]), "{top} {found}");
-    client.close();
-    threads.into_iter().for_each(|thread| thread.join().unwrap());
+    assert_eq!(top[0]["queue"][0]["metadata"], "next", "{top}");
+    drop(leases);
+    waiter.join().unwrap().unwrap();
 }
 
 #[test]

@@ -13,16 +13,8 @@ fn plain(args: &[&str], url: Option<&str>) -> Finished {
 
 #[test]
 fn without_a_url_each_command_fails_and_names_the_cure() {
-    let commands = [
-        "run a echo ran",
-        "inspect a",
-        "ls",
-        "wait a",
-        "break --yes a",
-        "top --once",
-        "deadlocks",
-        "doctor",
-    ];
+    let commands =
+        ["run a echo ran", "inspect a", "ls", "wait a", "break --yes a", "top --once", "doctor"];
     for command in commands {
         let finished = plain(&Vec::from_iter(command.split(' ')), None);
         assert_eq!((finished.code(), &*finished.output), (64, ""), "{finished:?}");

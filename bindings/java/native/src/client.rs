@@ -14,7 +14,6 @@ use jni::sys::{jint, jlong};
 
 use crate::bytes;
 use crate::call::{begin, cancellable, get, handle, run_sync};
-use crate::lock::caller;
 
 #[unsafe(no_mangle)]
 extern "system" fn Java_dev_fencelock_Native_connect<'l>(
@@ -101,14 +100,13 @@ extern "system" fn Java_dev_fencelock_Native_resume<'l>(
     _: JClass<'l>,
     call_id: jlong,
     handle: jlong,
-    thread: jlong,
     trace: JByteArray<'l>,
     detached: JByteArray<'l>,
     out: JLongArray<'l>,
 ) -> JByteArray<'l> {
     begin(&mut env, &out, call_id, |env, cancelled| {
         let detached = bytes::text(env, &detached, "detached")?;
-        Ok(get::<OpenClient>(handle)?.resume(detached, caller(env, thread, &trace)?, cancelled))
+        Ok(get::<OpenClient>(handle)?.resume(detached, bytes::maybe_text(env, &trace)?, cancelled))
     })
 }
 

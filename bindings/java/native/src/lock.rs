@@ -1,12 +1,10 @@
 //! The native methods of `NamedLock`.
 
-use fencelock::{Caller, Result};
-use fencelock_shared::arguments;
 use fencelock_shared::duration::TIMEOUT_RANGE;
 use fencelock_shared::operation::Lock;
+use jni::EnvUnowned;
 use jni::objects::{JByteArray, JClass, JLongArray};
 use jni::sys::{jint, jlong};
-use jni::{Env, EnvUnowned};
 
 use crate::bytes;
 use crate::call::{begin, cancellable, get, run_sync};
@@ -32,18 +30,17 @@ extern "system" fn Java_dev_fencelock_Native_acquire<'l>(
     _: JClass<'l>,
     call_id: jlong,
     handle: jlong,
-    thread: jlong,
     trace: JByteArray<'l>,
     seconds: jlong,
     nanos: jint,
     out: JLongArray<'l>,
 ) -> JByteArray<'l> {
     begin(&mut env, &out, call_id, |env, cancelled| {
-        let caller = caller(env, thread, &trace)?;
+        let trace = bytes::maybe_text(env, &trace)?;
         let lock = get::<Lock>(handle)?;
         let timeout = bytes::time(seconds, nanos, "timeout", TIMEOUT_RANGE)?;
         fencelock::check_timeout(timeout)?;
-        Ok(lock.acquire(caller, timeout.into(), cancelled))
+        Ok(lock.acquire(trace, timeout.into(), cancelled))
     })
 }
 
@@ -53,20 +50,13 @@ extern "system" fn Java_dev_fencelock_Native_tryAcquire<'l>(
     _: JClass<'l>,
     call_id: jlong,
     handle: jlong,
-    thread: jlong,
     trace: JByteArray<'l>,
     out: JLongArray<'l>,
 ) -> JByteArray<'l> {
     begin(&mut env, &out, call_id, |env, cancelled| {
-        let caller = caller(env, thread, &trace)?;
-        Ok(cancellable(cancelled, get::<Lock>(handle)?.try_acquire(caller)))
+        let trace = bytes::maybe_text(env, &trace)?;
+        Ok(cancellable(cancelled, get::<Lock>(handle)?.try_acquire(trace)))
     })
-}
-
-/// Returns the caller for a thread id of Java. Ids begin with 1, and -1 means no thread.
-pub(crate) fn caller(env: &Env<'_>, thread: jlong, trace: &JByteArray<'_>) -> Result<Caller> {
-    let trace = bytes::maybe_text(env, trace)?;
-    Ok(arguments::caller(u64::try_from(thread).ok(), trace.as_deref()))
 }
 
 /// Frees the handle when Java no longer refers to the lock.

@@ -2,7 +2,6 @@
 
 // A call with its own transaction: acquire, begin, write the fence, run the body, commit, release.
 
-const { asTask } = require('../caller.js')
 const { InvalidArgumentError } = require('../errors.js')
 const { Block, runInScope } = require('./block.js')
 const { Retry, coreError, newFence, reportFailure } = require('./statements.js')
@@ -10,11 +9,7 @@ const { newTransaction } = require('./transaction.js')
 const { Wait } = require('./wait.js')
 
 /** Runs the call in a new transaction. Begins again before the body if the core says so. */
-function runInNewTransaction(call) {
-  return asTask(() => runAttempts(call))
-}
-
-async function runAttempts(call) {
+async function runInNewTransaction(call) {
   const { source, fence, signal } = call
   let held
   const release = async () => {

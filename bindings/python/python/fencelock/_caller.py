@@ -6,11 +6,9 @@ import itertools
 import sys
 import threading
 import traceback
-from typing import Any, TypeAlias
+from typing import Any
 
 from . import _native
-
-Caller: TypeAlias = tuple[int | None, str | None]
 
 _this_thread = threading.local()
 
@@ -40,24 +38,7 @@ def _greenlet() -> object | None:
     return None
 
 
-def caller() -> Caller:
-    """Returns the task id and the active trace.
-
-    The id is that of the running task or greenlet, or 0 for the thread.
-    """
-    return _task_id(), _trace()
-
-
-def _task_id() -> int | None:
-    loop = asyncio._get_running_loop()
-    if loop is not None:
-        task = asyncio.current_task(loop)
-        return None if task is None else id(task)
-    greenlet = _greenlet()
-    return 0 if greenlet is None else id(greenlet)
-
-
-def _trace() -> str | None:
+def active_trace() -> str | None:
     """Returns the active span of OpenTelemetry in the format of the header ``traceparent``."""
     trace: Any = sys.modules.get("opentelemetry.trace")
     if trace is None:

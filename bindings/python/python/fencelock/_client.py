@@ -9,7 +9,7 @@ from typing import Any, TypedDict
 
 from . import _exit, _native
 from ._aio import no_op, run, run_uncancellable
-from ._caller import caller
+from ._caller import active_trace
 from ._info import Guarantee, LockInfo, Stats, from_json
 from ._lease import Lease, wait_for_lease
 from ._lock import Lock
@@ -194,7 +194,7 @@ class Client:
 
     def _resume_call(self, detached: str) -> _native.Call:
         _exit.register()
-        return self._native.resume(detached, *caller())
+        return self._native.resume(detached, active_trace())
 
     def inspect(self, name: str) -> LockInfo:
         """Returns the state of one name in the backend.

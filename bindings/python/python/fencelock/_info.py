@@ -17,8 +17,6 @@ class WaiterInfo:
     """Milliseconds since the wait began."""
     metadata: str | None
     """The ``metadata`` of the waiter's lock."""
-    task_id: str | None = None
-    """The id of the thread or task that waits."""
     trace: str | None = None
     """The trace that waits, in the format of the header ``traceparent``."""
 
@@ -41,8 +39,6 @@ class HolderInfo:
     """The ``limit`` of the holder's lock; None for a shared lease."""
     metadata: str | None
     """The ``metadata`` of the holder's lock."""
-    task_id: str | None = None
-    """The id of the thread or task that acquired the lease."""
     trace: str | None = None
     """The trace that acquired the lease, in the format of the header ``traceparent``."""
 

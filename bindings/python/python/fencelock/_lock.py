@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from . import _exit, _native
 from ._aio import run, used_by_running_loop
 from ._block import LOCK_TIMEOUT, Block, Timeout, check_not_kept
-from ._caller import caller, current_owner, link
+from ._caller import active_trace, current_owner, link
 from ._errors import InvalidArgument
 from ._info import LockInfo, from_json
 from ._lease import Lease, wait_for_lease
@@ -99,10 +99,10 @@ class Lock(Block, Transactional):
     def _acquire_call(self, timeout: Timeout) -> _native.Call:
         if (self._native.timeout if timeout is LOCK_TIMEOUT else timeout) != 0:
             check_not_kept(self._client, self._native)
-        return self._native_for_call().acquire(timeout is LOCK_TIMEOUT, timeout, *caller())
+        return self._native_for_call().acquire(timeout is LOCK_TIMEOUT, timeout, active_trace())
 
     def _try_acquire_call(self) -> _native.Call:
-        return self._native_for_call().try_acquire(*caller())
+        return self._native_for_call().try_acquire(active_trace())
 
     def _native_for_call(self) -> _native.Lock:
         _exit.register()  # at each use, because this process may be a new fork

@@ -14,8 +14,7 @@ use std::time::Duration;
 
 use fencelock::engine::{EventLoop, process_id};
 use fencelock::{
-    CallTimeout, Caller, Error, Guarantee, LeaseEnd, LeaseWatcher, LockInfo, LockOptions, Result,
-    Stats,
+    CallTimeout, Error, Guarantee, LeaseEnd, LeaseWatcher, LockInfo, LockOptions, Result, Stats,
 };
 use futures_util::FutureExt;
 use futures_util::future::{AbortHandle, abortable};
@@ -64,17 +63,17 @@ impl OpenClient {
         Ok(Lock { lock: self.core().lock_all_with(names, options)?, client: self.clone() })
     }
 
-    /// Takes over a detached lease for `caller`, unless `cancelled` completes first.
+    /// Takes over a detached lease in `trace`, unless `cancelled` completes first.
     pub fn resume<C: Future<Output = ()> + Send>(
         self: &Arc<Self>,
         detached: String,
-        caller: Caller,
+        trace: Option<String>,
         cancelled: C,
     ) -> impl Future<Output = Result<Lease>> + Send + use<C> {
         let client = self.clone();
         async move {
             client.register()?;
-            let lease = client.core().resume_unless(&detached, caller, cancelled).await?;
+            let lease = client.core().resume_unless(&detached, trace.as_deref(), cancelled).await?;
             Ok(Lease::new(lease, client))
         }
     }
@@ -157,15 +156,15 @@ impl Deref for Lock {
 }
 
 impl Lock {
-    /// Waits for the lock until `cancelled` completes, or until the timeout. The host names the
-    /// caller, because it may run many tasks on one thread.
+    /// Waits for the lock until `cancelled` completes, or until the timeout. `trace` is the
+    /// caller's W3C `traceparent` value.
     pub fn acquire<C: Future<Output = ()> + Send>(
         &self,
-        caller: Caller,
+        trace: Option<String>,
         timeout: CallTimeout,
         cancelled: C,
     ) -> impl Future<Output = Result<Lease>> + Send + use<C> {
-        let (lock, client) = (self.lock.called_by(caller), self.client.clone());
+        let (lock, client) = (self.lock.in_trace(&trace.unwrap_or_default()), self.client.clone());
         async move {
             client.register()?;
             Ok(Lease::new(lock.acquire_unless(timeout, cancelled).await?, client))
@@ -175,9 +174,9 @@ impl Lock {
     /// Makes one attempt to acquire the lock.
     pub fn try_acquire(
         &self,
-        caller: Caller,
+        trace: Option<String>,
     ) -> impl Future<Output = Result<Option<Lease>>> + Send + use<> {
-        let (lock, client) = (self.lock.called_by(caller), self.client.clone());
+        let (lock, client) = (self.lock.in_trace(&trace.unwrap_or_default()), self.client.clone());
         async move {
             client.register()?;
             Ok(lock.try_acquire().await?.map(|lease| Lease::new(lease, client)))
@@ -468,7 +467,7 @@ mod tests {
         let lock = client.lock(["a"], options).unwrap();
         let state = || wait(client.inspect("a".to_owned())).unwrap().state;
         for (is_delivered, expected) in [(false, LockState::Free), (true, LockState::Cooldown)] {
-            let lease = wait(lock.try_acquire(Caller::here())).unwrap().unwrap();
+            let lease = wait(lock.try_acquire(None)).unwrap().unwrap();
             drop(if is_delivered { lease.delivered() } else { lease });
             while state() == LockState::Held {
                 std::thread::sleep(Duration::from_millis(1));
@@ -482,17 +481,14 @@ mod tests {
         let url = Some("memory:".to_owned());
         let client = wait(OpenClient::connect(url, ClientOptions::new())).unwrap();
         let lock = client.lock(["a"], LockOptions::new()).unwrap();
-        let lease = wait(lock.acquire(
-            Caller::here(),
-            CallTimeout::NotGiven,
-            CancelToken::default().cancelled(),
-        ))
-        .unwrap();
+        let lease =
+            wait(lock.acquire(None, CallTimeout::NotGiven, CancelToken::default().cancelled()))
+                .unwrap();
         let cancel = CancelToken::default();
         let waiter = {
             let (lock, cancelled) = (lock.clone(), cancel.cancelled());
             std::thread::spawn(move || {
-                wait(lock.acquire(Caller::here(), CallTimeout::NotGiven, cancelled)).map(drop)
+                wait(lock.acquire(None, CallTimeout::NotGiven, cancelled)).map(drop)
             })
         };
         let queue_len = || wait(client.inspect("a".to_owned())).unwrap().queue.len();
@@ -503,8 +499,7 @@ mod tests {
         cancel.clone().cancel();
         assert_eq!(waiter.join().unwrap().unwrap_err().kind(), ErrorKind::Cancelled);
         assert_eq!(queue_len(), 0);
-        let error =
-            wait(lock.acquire(Caller::here(), CallTimeout::NotGiven, cancel.cancelled())).map(drop);
+        let error = wait(lock.acquire(None, CallTimeout::NotGiven, cancel.cancelled())).map(drop);
         assert_eq!(error.unwrap_err().kind(), ErrorKind::Cancelled, "cancelled before it started");
         assert_eq!(queue_len(), 0);
         wait(lease.release(false)).unwrap();

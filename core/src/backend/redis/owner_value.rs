@@ -16,16 +16,12 @@ use crate::protocol::owner::{ClientId, OwnerId};
 /// The maximum length of an owner value without its metadata: `fl1:`, both ids, the ttl and three
 /// colons. The longest ttl, 24 h, has 8 digits.
 const MAX_HEADER_BYTES: usize = 4 + 32 + 1 + 16 + 1 + 8 + 1;
-/// The bytes to reserve in an owner value for the metadata that identifies the calling task, not
-/// counting a trace id.
-const TASK_METADATA_BYTES: usize = 1 + 16 + 1 + 16;
 /// The prefix of the lock key's value while shared leases hold the lock.
 const GROUP_PREFIX: &[u8] = b"fl1:limit:";
 
 /// Returns the owner value of a waiter.
 pub(super) fn owner_value(waiter: &LockRequest, client: ClientId) -> String {
-    let mut value =
-        String::with_capacity(MAX_HEADER_BYTES + waiter.metadata.text.len() + TASK_METADATA_BYTES);
+    let mut value = String::with_capacity(MAX_HEADER_BYTES + waiter.metadata.text.len());
     let mark = if waiter.missed_claim { "+" } else { "" };
     // Writing to a string never fails.
     let _ = write!(value, "fl1:{}:{client}:{}{mark}:", waiter.owner, waiter.ttl.as_millis());

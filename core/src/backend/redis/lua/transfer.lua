@@ -15,7 +15,7 @@ read_record()
 if holder_id == old_id then
   -- A delayed acquire may have granted the lock to the old owner id again.
   local is_other_lease = token and token ~= old_token
-  local has_withdrawn = id ~= old_id and redis.call('ZSCORE', QUEUE, id)
+  local has_withdrawn = redis.call('ZSCORE', QUEUE, id)
   if is_other_lease or has_withdrawn then
     return {'busy'}
   end

@@ -227,8 +227,7 @@ public final class Fencelock implements AutoCloseable {
     public RustLock resume(String detached) {
         byte[] text = Arguments.utf8(Objects.requireNonNull(detached, "detached"), "detached");
         byte[] trace = Tracing.active();
-        long thread = NamedLock.currentThreadId();
-        long resumed = await((callId, out) -> Native.resume(callId, handle, thread, trace, text, out))
+        long resumed = await((callId, out) -> Native.resume(callId, handle, trace, text, out))
                 .value();
         try {
             byte[] name = Call.now((callId, out) -> Native.name(resumed, out)).details();

@@ -19,9 +19,9 @@ import java.util.function.Function;
 /**
  * Reads the JSON of the native library into objects, so that the jar needs no JSON library.
  *
- * <p>Each class has one constructor. Its parameter {@code taskId} gets the field {@code task_id},
- * and the {@link Duration} {@code held} gets {@code held_ms}. The parser expects valid JSON without
- * whitespace.
+ * <p>Each class has one constructor. Its parameter {@code owner} gets the field of that name, and
+ * the {@link Duration} {@code ttlLeft} gets {@code ttl_left_ms}. The parser expects valid JSON
+ * without whitespace.
  */
 final class Json {
     private final String text;

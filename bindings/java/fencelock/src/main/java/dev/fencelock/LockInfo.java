@@ -130,7 +130,6 @@ public final class LockInfo extends Value {
         private final Duration ttlLeft;
         private final Integer limit;
         private final String metadata;
-        private final String taskId;
         private final String trace;
 
         /**
@@ -143,7 +142,6 @@ public final class LockInfo extends Value {
          * @param ttlLeft see {@link #ttlLeft()}
          * @param limit see {@link #limit()}
          * @param metadata see {@link #metadata()}
-         * @param taskId see {@link #taskId()}
          * @param trace see {@link #trace()}
          */
         public Holder(
@@ -154,7 +152,6 @@ public final class LockInfo extends Value {
                 Duration ttlLeft,
                 Integer limit,
                 String metadata,
-                String taskId,
                 String trace) {
             this.state = state;
             this.owner = owner;
@@ -163,7 +160,6 @@ public final class LockInfo extends Value {
             this.ttlLeft = ttlLeft;
             this.limit = limit;
             this.metadata = metadata;
-            this.taskId = taskId;
             this.trace = trace;
         }
 
@@ -205,11 +201,6 @@ public final class LockInfo extends Value {
             return metadata;
         }
 
-        /** {@return the id of the thread or task that acquired the lock; null if unknown} */
-        public String taskId() {
-            return taskId;
-        }
-
         /**
          * {@return the trace in which the lock was acquired, in the format of the header {@code
          * traceparent}; null if none}
@@ -224,7 +215,6 @@ public final class LockInfo extends Value {
         private final String owner;
         private final Duration waiting;
         private final String metadata;
-        private final String taskId;
         private final String trace;
 
         /**
@@ -233,14 +223,12 @@ public final class LockInfo extends Value {
          * @param owner see {@link #owner()}
          * @param waiting see {@link #waiting()}
          * @param metadata see {@link #metadata()}
-         * @param taskId see {@link #taskId()}
          * @param trace see {@link #trace()}
          */
-        public Waiter(String owner, Duration waiting, String metadata, String taskId, String trace) {
+        public Waiter(String owner, Duration waiting, String metadata, String trace) {
             this.owner = owner;
             this.waiting = waiting;
             this.metadata = metadata;
-            this.taskId = taskId;
             this.trace = trace;
         }
 
@@ -257,11 +245,6 @@ public final class LockInfo extends Value {
         /** {@return the text that the waiter gave; null if none} */
         public String metadata() {
             return metadata;
-        }
-
-        /** {@return the id of the thread or task that waits; null if unknown} */
-        public String taskId() {
-            return taskId;
         }
 
         /**

@@ -55,9 +55,6 @@ public final class NamedLock implements Lock, TransactionRunner {
     /** The core's longest wait. {@link Lock} allows longer waits, which are cut to this one. */
     private static final Duration MAX_TIMEOUT = Duration.ofDays(3650);
 
-    /** The thread id for locks that belong to no thread. */
-    private static final long NO_THREAD = -1;
-
     /** The value for a missing limit. */
     private static final int LIMIT_NOT_SET = Integer.MIN_VALUE;
 
@@ -147,7 +144,7 @@ public final class NamedLock implements Lock, TransactionRunner {
     private RustLock acquireWithTimeout(Duration timeout) {
         HoldRegistry.Hold hold = reenter(false);
         if (hold == null) {
-            Call.Reply reply = Call.awaitOrCancel(startAcquire(timeout, currentThreadId()));
+            Call.Reply reply = Call.awaitOrCancel(startAcquire(timeout));
             hold = register(reply, true, false);
         }
         return RustLock.of(hold);
@@ -178,7 +175,7 @@ public final class NamedLock implements Lock, TransactionRunner {
         }
         HoldRegistry.Hold hold = client.holdRegistry.reenter(scope, false);
         if (hold == null) {
-            Call.Reply reply = Call.awaitOrCancel(startTryAcquire(currentThreadId()));
+            Call.Reply reply = Call.awaitOrCancel(startTryAcquire());
             hold = reply.value() == 0 ? null : register(reply, true, false);
         }
         return hold == null ? Optional.empty() : toOptional(RustLock.of(hold));
@@ -207,7 +204,7 @@ public final class NamedLock implements Lock, TransactionRunner {
     @Override
     public void lock() {
         if (reenter(true) == null) {
-            register(Call.await(startAcquire(null, currentThreadId())), true, true);
+            register(Call.await(startAcquire(null)), true, true);
         }
     }
 
@@ -239,7 +236,7 @@ public final class NamedLock implements Lock, TransactionRunner {
         if (client.holdRegistry.reenter(scope, true) != null) {
             return true;
         }
-        Call.Reply reply = Call.await(startTryAcquire(currentThreadId()));
+        Call.Reply reply = Call.await(startTryAcquire());
         return reply.value() != 0 && register(reply, true, true) != null;
     }
 
@@ -313,7 +310,7 @@ public final class NamedLock implements Lock, TransactionRunner {
             throw new InterruptedException();
         }
         if (reenter(true) == null) {
-            register(Call.awaitInterruptibly(startAcquire(timeout, currentThreadId())), true, true);
+            register(Call.awaitInterruptibly(startAcquire(timeout)), true, true);
         }
     }
 
@@ -458,7 +455,7 @@ public final class NamedLock implements Lock, TransactionRunner {
      *     run on a thread of their own, or on one that is waiting for this very future
      */
     public CompletableFuture<RustLock> acquireAsync() {
-        return Call.async(startAcquire(null, NO_THREAD), this::toAsyncLock, RustLock::abandon);
+        return Call.async(startAcquire(null), this::toAsyncLock, RustLock::abandon);
     }
 
     /**
@@ -470,7 +467,7 @@ public final class NamedLock implements Lock, TransactionRunner {
      */
     public CompletableFuture<RustLock> acquireAsync(Duration timeout) {
         Objects.requireNonNull(timeout, "timeout");
-        return Call.async(startAcquire(timeout, NO_THREAD), this::toAsyncLock, RustLock::abandon);
+        return Call.async(startAcquire(timeout), this::toAsyncLock, RustLock::abandon);
     }
 
     /**
@@ -481,7 +478,7 @@ public final class NamedLock implements Lock, TransactionRunner {
      */
     public CompletableFuture<Optional<RustLock>> tryAcquireAsync() {
         return Call.async(
-                startTryAcquire(NO_THREAD),
+                startTryAcquire(),
                 reply -> reply.value() == 0 ? Optional.empty() : toOptional(toAsyncLock(reply)),
                 held -> held.ifPresent(RustLock::abandon));
     }
@@ -502,31 +499,24 @@ public final class NamedLock implements Lock, TransactionRunner {
     // Operations. They keep this object reachable while they start, because the collector would
     // free the handle with it.
 
-    /**
-     * Returns the id of this thread. For a virtual thread, native code would only see the carrier.
-     */
-    static long currentThreadId() {
-        return Thread.currentThread().getId();
-    }
-
-    private Call.Start startAcquire(Duration timeout, long thread) {
+    private Call.Start startAcquire(Duration timeout) {
         byte[] trace = Tracing.active();
         long seconds = Arguments.seconds(timeout);
         int nanos = Arguments.nanos(timeout);
         return (callId, out) -> {
             try {
-                return Native.acquire(callId, handle, thread, trace, seconds, nanos, out);
+                return Native.acquire(callId, handle, trace, seconds, nanos, out);
             } finally {
                 Cleanable.keepReachable(this);
             }
         };
     }
 
-    private Call.Start startTryAcquire(long thread) {
+    private Call.Start startTryAcquire() {
         byte[] trace = Tracing.active();
         return (callId, out) -> {
             try {
-                return Native.tryAcquire(callId, handle, thread, trace, out);
+                return Native.tryAcquire(callId, handle, trace, out);
             } finally {
                 Cleanable.keepReachable(this);
             }

@@ -95,7 +95,7 @@ final class Native {
             byte[] group,
             long[] out);
 
-    static native byte[] resume(long callId, long client, long thread, byte[] trace, byte[] detached, long[] out);
+    static native byte[] resume(long callId, long client, byte[] trace, byte[] detached, long[] out);
 
     static native byte[] inspect(long callId, long client, byte[] name, long[] out);
 
@@ -113,14 +113,10 @@ final class Native {
 
     static native byte[] checkTimeout(long seconds, int nanos, long[] out);
 
-    /**
-     * Acquires a lock. {@code thread} is -1 if the lock belongs to no thread, and {@code trace} can
-     * be null.
-     */
-    static native byte[] acquire(
-            long callId, long lock, long thread, byte[] trace, long seconds, int nanos, long[] out);
+    /** Acquires a lock. {@code trace} can be null. */
+    static native byte[] acquire(long callId, long lock, byte[] trace, long seconds, int nanos, long[] out);
 
-    static native byte[] tryAcquire(long callId, long lock, long thread, byte[] trace, long[] out);
+    static native byte[] tryAcquire(long callId, long lock, byte[] trace, long[] out);
 
     static native void freeLock(long lock);
 

@@ -78,7 +78,7 @@ class ClientTest {
                 () -> Call.await((callId, out) -> Native.close(callId, 12345, false, out)));
         assertThrows(
                 InvalidArgumentException.class,
-                () -> Call.await((callId, out) -> Native.acquire(callId, 12345, 1, null, 0, -1, out)));
+                () -> Call.await((callId, out) -> Native.acquire(callId, 12345, null, 0, -1, out)));
         assertThrows(
                 FencelockException.class, () -> Call.await((callId, out) -> Native.release(callId, -1, false, out)));
         Native.freeLease(77);

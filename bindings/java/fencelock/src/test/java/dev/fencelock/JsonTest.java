@@ -40,16 +40,8 @@ class JsonTest {
                 null,
                 "{\"token\":7} \\ \n\t\0",
                 List.of(new Holder(
-                        State.COOLDOWN,
-                        "holder",
-                        7L,
-                        ofMillis(0),
-                        ofMillis(5_000_000_000L),
-                        3,
-                        null,
-                        "task-1",
-                        "trace-1")),
-                List.of(new Waiter("waiter", ofMillis(20), "", "task-2", "trace-2")));
+                        State.COOLDOWN, "holder", 7L, ofMillis(0), ofMillis(5_000_000_000L), 3, null, "trace-1")),
+                List.of(new Waiter("waiter", ofMillis(20), "", "trace-2")));
         assertEquals(expected, sample("lock", LockInfo.class));
     }
 

@@ -71,7 +71,6 @@ public data class LockInfo internal constructor(
      * @property limit the number of leases that this one allows at the same time; null if it is
      *   shared
      * @property metadata the text that the holder gave; null if none
-     * @property taskId the id of the thread or task that acquired the lock; null if unknown
      * @property trace the trace in which the lock was acquired, in the format of the header
      *   `traceparent`
      */
@@ -84,7 +83,6 @@ public data class LockInfo internal constructor(
         val ttlLeft: Duration?,
         val limit: Int?,
         val metadata: String?,
-        val taskId: String?,
         val trace: String?,
     ) {
         internal companion object {
@@ -96,7 +94,6 @@ public data class LockInfo internal constructor(
                 holder.ttlLeftMs?.milliseconds,
                 holder.limit?.toInt(),
                 holder.metadata,
-                holder.taskId,
                 holder.trace,
             )
         }
@@ -108,7 +105,6 @@ public data class LockInfo internal constructor(
      * @property owner the owner id, 32 hexadecimal digits
      * @property waiting the time for which it has been waiting
      * @property metadata the text that the waiter gave; null if none
-     * @property taskId the id of the thread or task that waits; null if unknown
      * @property trace the trace in which it waits, in the format of the header `traceparent`
      */
     @ConsistentCopyVisibility
@@ -116,7 +112,6 @@ public data class LockInfo internal constructor(
         val owner: String,
         val waiting: Duration,
         val metadata: String?,
-        val taskId: String?,
         val trace: String?,
     )
 
@@ -131,7 +126,7 @@ public data class LockInfo internal constructor(
             metadata = info.metadata,
             holders = info.holders.map(Holder::of),
             queue = info.queue.map {
-                Waiter(it.owner, it.waitingMs.milliseconds, it.metadata, it.taskId, it.trace)
+                Waiter(it.owner, it.waitingMs.milliseconds, it.metadata, it.trace)
             },
         )
     }
