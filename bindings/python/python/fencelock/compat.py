@@ -212,7 +212,8 @@ class RedisLock(redis.lock.Lock):
         if client is None:
             return None
         key = bytes(self.redis.get_encoder().encode(self.name))
-        return client.lock(key.decode(errors="surrogateescape"), ttl=_LEASE_TTL)
+        # redis-py's token replaces each grant, so a turn would pass on a grant that is gone.
+        return client.lock(key.decode(errors="surrogateescape"), ttl=_LEASE_TTL, fair=True)
 
 
 def _acquire_by(lock: Lock, deadline: float) -> Lease | None:
