@@ -291,9 +291,9 @@ with tempfile.TemporaryDirectory() as folder:
         program.end()
 
 
-def test_g9_a_child_passes_on_no_unfair_lease(fork_url: str, name: str) -> None:
+def test_g9_a_child_does_not_continue_the_turn_of_its_parent(fork_url: str, name: str) -> None:
     code = """
-lock = client.lock(name, fair=False)
+lock = client.lock(name)
 lease = lock.acquire()
 waiter = threading.Thread(target=lambda: lock.acquire().release())
 waiter.start()

@@ -19,7 +19,7 @@ def test_g1_at_most_one_lease_is_held(client: Client, other: Client, name: str) 
 
     def work(number: int) -> None:
         nonlocal inside, counter
-        lock = (client, other)[number % 2].lock(name)
+        lock = (client, other)[number % 2].lock(name, fair=True)
         for _ in range(25):
             with lock as lease:
                 inside += 1
@@ -117,16 +117,16 @@ def has_queue(client: Client, name: str, length: int) -> bool:
     return len(client.inspect(name).queue) == length
 
 
-def test_g5_waiters_are_served_in_order(client: Client, other: Client, name: str) -> None:
+def test_g5_fair_waiters_are_served_in_order(client: Client, other: Client, name: str) -> None:
     order: list[int] = []
 
     def work(number: int) -> None:
-        with (client, other)[number % 2].lock(name):
+        with (client, other)[number % 2].lock(name, fair=True):
             order.append(number)
 
     # The server sees two waiters of each client.
     with ThreadPoolExecutor(4) as pool:
-        first = client.lock(name).acquire()
+        first = client.lock(name, fair=True).acquire()
         for number in range(4):
             pool.submit(work, number)
             wait_until(functools.partial(has_queue, client, name, number + 1))

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use fencelock::{Client, Lock};
+use fencelock::{Client, Lock, LockOptions};
 use serde::{Deserialize, Serialize};
 
 use crate::agent::{Agent, Parent};
@@ -64,10 +64,11 @@ impl WaiterPool {
     }
 }
 
-/// Runs one child process, with the default ttl.
+/// Runs one child process, with the default ttl. Its lock is fair, so that each handover goes
+/// through the server.
 pub async fn run_agent(url: &str, name: &str) -> Result<()> {
     let mut parent = Parent::connect()?;
-    let lock = Client::connect(url).await?.lock(name)?;
+    let lock = Client::connect(url).await?.lock_with(name, LockOptions::new().fair(true))?;
     Parent::report_ready()?;
     while let Some(StartTasks { tasks, duration }) = parent.receive().await? {
         let end = now() + duration.as_nanos() as u64;

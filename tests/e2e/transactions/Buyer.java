@@ -66,7 +66,7 @@ class Buyer {
     }
 
     private void serve(Fencelock client, String product, String way, Duration ttl) throws Exception {
-        NamedLock lock = client.lock(product, LockOptions.defaults().ttl(ttl).fair(!way.contains("unfair")));
+        NamedLock lock = client.lock(product, LockOptions.defaults().ttl(ttl).fair(way.contains("fair")));
         if (way.equals("redisson") && redisson == null) {
             redisson = redisson(URI.create(locks), ttl);
         } else if (way.startsWith("spring") && spring == null) {
@@ -116,7 +116,7 @@ class Buyer {
             case "two transactions" -> inTwo(lock, product);
             case "spring" -> spring.buy(product, connection -> inOne(connection, product));
             case "spring group commit in threads" -> group.buy(product);
-            case "unfair in threads" ->
+            case "turns in threads", "fair in threads" ->
                 lock.inTransaction(
                         shop, connection -> sellMany(connection, product, 1).get(0));
             case "redisson" -> underRedisson(redisson.getLock(product), product);

@@ -119,7 +119,7 @@ def buy(engine: Engine, product: str, way: str, ttl: float) -> int:
 
 def shared_purchase(product: str, way: str, ttl: float) -> Callable[[], int]:
     """Returns a function like ``buy`` for all threads of this process."""
-    lock = client.lock(product, ttl=ttl, timeout=60, fair="unfair" not in way)
+    lock = client.lock(product, ttl=ttl, timeout=60, fair="fair" in way)
 
     @contextmanager
     def unfenced() -> Iterator[Connection]:

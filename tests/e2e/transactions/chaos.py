@@ -64,7 +64,13 @@ ROWS = [
 HOT_ROWS = [
     Row(
         "`lock.transaction` with `fair=False`, in Python and Java",
-        ("unfair in threads",),
+        ("turns in threads",),
+        ("python", "java"),
+        is_safe=True,
+    ),
+    Row(
+        "`lock.transaction` with `fair=True`, in Python and Java",
+        ("fair in threads",),
         ("python", "java"),
         is_safe=True,
     ),
@@ -72,7 +78,7 @@ HOT_ROWS = [
     Row("group commit in Spring", ("spring group commit in threads",), ("java",), is_safe=True),
     Row(
         "`fair=False` and group commit without the fence",
-        ("plain unfair in threads", "plain group commit in threads"),
+        ("plain turns in threads", "plain group commit in threads"),
         is_control=True,
     ),
 ]

@@ -33,8 +33,10 @@ def test_a_sale_in_spring_passes() -> None:
 @pytest.mark.parametrize(
     ("language", "way"),
     [
-        ("python", "unfair"),
-        ("java", "unfair"),
+        ("python", "turns"),
+        ("python", "fair"),
+        ("java", "turns"),
+        ("java", "fair"),
         ("python", "group commit"),
         ("java", "spring group commit"),
     ],

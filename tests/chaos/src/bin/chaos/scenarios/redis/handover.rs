@@ -1,4 +1,4 @@
-//! Many waiters in several processes contend for one lock. This checks order, cost and speed.
+//! Many waiters in several processes contend for a fair lock. This checks order, cost and speed.
 
 use std::collections::HashMap;
 use std::time::Duration;

@@ -50,7 +50,8 @@ pub(crate) async fn run(options: Options) -> Result<Outcome> {
         let proxy = Arc::new(Proxy::to(server.port()));
         let client = Client::connect(&proxy.redis_url()).await?;
         for checker in checkers.iter().cycle().take(options.tasks) {
-            let lock = client.lock_with(&checker.name, LockOptions::new().ttl(TTL))?;
+            // `check_releases` needs an owner id and a release request for each lease.
+            let lock = client.lock_with(&checker.name, LockOptions::new().ttl(TTL).fair(true))?;
             contending.push(tokio::spawn(tasks::contend(lock, checker.clone(), end)));
         }
         injecting.push(tokio::spawn(inject_faults(proxy.clone(), stop.clone())));
