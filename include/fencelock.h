@@ -505,7 +505,7 @@ void fencelock_lock_options_set_renew(fencelock_lock_options *options, bool rene
  * Sets the longest time that a lease may be held, even with renewals. It guards against a holder
  * that hangs. After this time, the lease is lost.
  *
- * @param max_hold_ms Milliseconds, more than the ttl; -1 = no limit, the default.
+ * @param max_hold_ms Milliseconds, at least 100, whatever the ttl is; -1 = no limit, the default.
  */
 void fencelock_lock_options_set_max_hold_ms(fencelock_lock_options *options, int64_t max_hold_ms);
 

@@ -15,6 +15,7 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 pub(crate) const TTL_RANGE: RangeInclusive<Duration> = Duration::from_millis(100)..=DAY;
 /// A renewed lease needs no long ttl, so a longer one is probably meant in milliseconds.
 const LONGEST_USUAL_TTL: Duration = Duration::from_secs(3600);
+const SHORTEST_MAX_HOLD: Duration = Duration::from_millis(100);
 const MAX_TIMEOUT: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 const MAX_TEXT_BYTES: usize = 256;
 const MAX_LIMIT: u32 = 1_000_000;
@@ -27,7 +28,7 @@ const MAX_LIMIT: u32 = 1_000_000;
 /// | `timeout` | none: wait forever | 0 to 10 years; 0 makes one attempt |
 /// | `ttl` | 30 s | 100 ms to 24 h, whole milliseconds (rounded down) |
 /// | `renew` | `true` | with `false`, the lease expires after its ttl |
-/// | `max_hold` | none | longer than ttl |
+/// | `max_hold` | none | at least 100 ms |
 /// | `min_hold` | none | up to 24 h; not with ZooKeeper |
 /// | `limit` | 1 | 1 to 1,000,000 |
 /// | `shared` | no | can't be combined with `limit` |
@@ -103,7 +104,9 @@ impl LockOptions {
 
     /// Sets the longest time that a lease may be held, even if it is renewed. Default: none.
     ///
-    /// When that time is over, the lease is lost. This protects you from a holder that hangs.
+    /// When that time is over, the lease is lost and fencelock frees the lock, which protects you
+    /// from a hang or a missed release. Any time from 100 ms on is valid. It never changes the ttl,
+    /// so the ttl still decides how long a crashed holder blocks the lock.
     #[must_use]
     pub fn max_hold(mut self, max_hold: impl Into<Option<Duration>>) -> Self {
         self.max_hold = max_hold.into();
@@ -180,11 +183,10 @@ impl LockOptions {
         self.check_fair()?;
         self.ttl = settings.check_ttl(self.ttl)?;
         if let Some(max_hold) = self.max_hold
-            && max_hold <= self.ttl
+            && max_hold < SHORTEST_MAX_HOLD
         {
             return Err(Error::invalid(format!(
-                "max_hold is {max_hold:?}; it must be longer than the ttl of {:?}",
-                self.ttl
+                "max_hold is {max_hold:?}; expected at least 100 ms"
             )));
         }
         self.min_hold = settings.check_min_hold(self.min_hold)?;

@@ -361,14 +361,14 @@ pub extern "C" fn fencelock_lock_options_set_renew(
 /// Sets the longest time that a lease may be held, even with renewals. It guards against a holder
 /// that hangs. After this time, the lease is lost.
 ///
-/// @param max_hold_ms Milliseconds, more than the ttl; -1 = no limit, the default.
+/// @param max_hold_ms Milliseconds, at least 100, whatever the ttl is; -1 = no limit, the default.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_lock_options_set_max_hold_ms(
     options: *mut fencelock_lock_options,
     max_hold_ms: i64,
 ) {
     set(options, |o: LockOptions| {
-        let expected = "times longer than the ttl, or -1 = none";
+        let expected = "at least 100 ms, or -1 = none";
         let limit = match max_hold_ms {
             -1 => None,
             _ => Some(duration::from_millis(max_hold_ms, "max_hold", expected)?),

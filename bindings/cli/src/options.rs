@@ -131,7 +131,7 @@ pub(crate) struct Run {
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = time::parse, allow_hyphen_values = true)]
     ttl: Duration,
 
-    /// Give up the lock, and stop the command, after holding it for this long
+    /// Give up the lock, and stop the command, after holding it for this long (at least 100ms)
     #[arg(long, value_name = "TIME", value_parser = time::parse, allow_hyphen_values = true)]
     max_hold: Option<Duration>,
 

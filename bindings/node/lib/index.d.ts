@@ -66,7 +66,8 @@ export interface LockOptions {
   /** `false` = a fixed lease. It ends after `ttl` unless you call {@link Lease.renew}. */
   renew?: boolean
   /**
-   * The longest time for which a lease may be held, for holders that may hang. Longer than `ttl`.
+   * The longest time for which a lease may be held, for holders that may hang or miss their
+   * release: at least 100 ms. It never changes `ttl`.
    */
   maxHold?: number
   /**

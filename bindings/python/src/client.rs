@@ -59,7 +59,7 @@ impl Client {
                 "timeout" => options.timeout(convert::timeout(&value)?),
                 "renew" => options.renew(convert::flag(&value, name)?),
                 "fair" => options.fair(convert::flag(&value, name)?),
-                "max_hold" => options.max_hold(seconds(convert::MAX_HOLD)?),
+                "max_hold" => options.max_hold(seconds(duration::MAX_HOLD_RANGE)?),
                 "min_hold" => options.min_hold(seconds(duration::MIN_HOLD_RANGE)?),
                 "limit" => options.limit(arguments::limit(convert::integer(&value, name)? as f64)?),
                 "shared" if convert::flag(&value, name)? => options.shared(),

@@ -12,8 +12,6 @@ use pyo3::types::{PyBool, PyInt, PyString};
 use crate::errors::CallError;
 use crate::interpreter;
 
-pub(crate) const MAX_HOLD: &str = "a time longer than ttl, or None";
-
 /// Converts a number of seconds or a timedelta. It rejects a bool, because `acquire(timeout=False)`
 /// has a different meaning in other libraries.
 pub(crate) fn seconds(

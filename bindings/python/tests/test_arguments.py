@@ -93,7 +93,7 @@ def test_g10_other_options(client: Client) -> None:
     with pytest.raises(TypeError, match="metadata must be str, not int"):
         client.lock("a", metadata=1)  # type: ignore[arg-type]
     with pytest.raises(InvalidArgument, match="max_hold"):
-        client.lock("a", ttl=5, max_hold=5)
+        client.lock("a", max_hold=0.099)
     with pytest.raises(TypeError, match="max_hold must be a number"):
         client.lock("a", max_hold=True)
     with pytest.raises(InvalidArgument, match="metadata"):

@@ -7,6 +7,8 @@ use fencelock::{Error, ErrorKind, Result};
 
 /// The allowed ttl, for messages.
 pub const TTL_RANGE: &str = "100 ms to 24 h";
+/// The allowed max_hold, for messages.
+pub const MAX_HOLD_RANGE: &str = "a finite time of at least 100 ms";
 /// The allowed min_hold, for messages.
 pub const MIN_HOLD_RANGE: &str = "0 to 24 h";
 /// The allowed longest ttl of a client, for messages.

@@ -48,7 +48,7 @@ pub fn lock_options(mut given: Options) -> Result<LockOptions> {
         options = options.renew(renew == "true");
     }
     options = options
-        .max_hold(take_time(&mut given, "max_hold", "a time longer than ttl")?)
+        .max_hold(take_time(&mut given, "max_hold", duration::MAX_HOLD_RANGE)?)
         .min_hold(take_time(&mut given, "min_hold", duration::MIN_HOLD_RANGE)?);
     if let Some(limit) = take_number(&mut given, "limit") {
         options = options.limit(arguments::limit(limit)?);

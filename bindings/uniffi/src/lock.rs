@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fencelock::Result;
-use fencelock_shared::duration::{MIN_HOLD_RANGE, TIMEOUT_RANGE, TTL_RANGE, from_seconds};
+use fencelock_shared::duration::{
+    MAX_HOLD_RANGE, MIN_HOLD_RANGE, TIMEOUT_RANGE, TTL_RANGE, from_seconds,
+};
 use fencelock_shared::operation;
 
 use crate::error::FencelockError;
@@ -40,7 +42,7 @@ pub struct LockOptions {
 
 impl LockOptions {
     pub(crate) fn into_core(self) -> Result<fencelock::LockOptions> {
-        let max_hold = seconds(self.max_hold, "max_hold", "a time longer than ttl, or none")?;
+        let max_hold = seconds(self.max_hold, "max_hold", MAX_HOLD_RANGE)?;
         let min_hold = seconds(self.min_hold, "min_hold", MIN_HOLD_RANGE)?;
         let mut options =
             fencelock::LockOptions::new().renew(self.renew).max_hold(max_hold).min_hold(min_hold);

@@ -57,7 +57,8 @@ pub(crate) struct HeldLease {
     /// True if an unanswered acquire request with this owner id could still reach the server. The
     /// release then leaves a tombstone, so that the server rejects that request.
     pub(crate) needs_tombstone: bool,
-    /// The deadline, as [`Instant`] nanoseconds. It only increases.
+    /// The deadline of the grant, as [`Instant`] nanoseconds. It only increases. It can exceed
+    /// `max_hold_expiry`, because a successor inherits the grant but has its own `max_hold`.
     deadline: AtomicU64,
     /// The instant at which `max_hold` expires. The deadline never exceeds it.
     max_hold_expiry: Instant,
@@ -104,9 +105,7 @@ impl HeldLease {
             max_hold: options.max_hold,
             group: options.group.clone(),
             needs_tombstone,
-            deadline: AtomicU64::new(
-                grant.deadline.min(max_hold_expiry).min(fixed_expiry).as_nanos(),
-            ),
+            deadline: AtomicU64::new(grant.deadline.min(fixed_expiry).as_nanos()),
             max_hold_expiry,
             min_hold_expiry: AtomicU64::new(now.plus(options.min_hold).as_nanos()),
             fixed_expiry: AtomicU64::new(fixed_expiry.as_nanos()),
@@ -153,6 +152,10 @@ impl HeldLease {
     }
 
     pub(crate) fn deadline(&self) -> Instant {
+        self.grant_deadline().min(self.max_hold_expiry)
+    }
+
+    fn grant_deadline(&self) -> Instant {
         Instant::from_nanos(self.deadline.load(Ordering::Acquire))
     }
 
@@ -183,14 +186,14 @@ impl HeldLease {
         copy.in_cohort(self.take_cohort_entry(), self.fencing_token)
     }
 
-    /// Returns a lease that begins at `now`, with the grant and the deadline of this lease.
+    /// Returns a lease that begins at `now`, with this lease's grant and the grant's deadline.
     pub(super) fn with_same_grant(
         &self,
         options: &LockOptions,
         now: Instant,
         counters: Arc<Counters>,
     ) -> Self {
-        let deadline = self.deadline();
+        let deadline = self.grant_deadline();
         let grant = Grant { token: self.token, sent: now, deadline };
         let waiter = self.waiter.clone();
         HeldLease::new(

@@ -28,8 +28,8 @@ fn g10_ttl_and_max_hold_are_checked_and_truncated_to_milliseconds() {
         LockOptions::new().ttl(Duration::from_micros(1_500_900)).validate(&settings).unwrap();
     assert_eq!(truncated.ttl, ms(1500));
     let lock = LockOptions::new().ttl(ms(200));
-    assert_eq!(code(lock.clone().max_hold(ms(200)).validate(&settings)), "INVALID_ARGUMENT");
-    assert_eq!(code(lock.clone().max_hold(ms(201)).validate(&settings)), "ok");
+    assert_eq!(code(lock.clone().max_hold(ms(99)).validate(&settings)), "INVALID_ARGUMENT");
+    assert_eq!(lock.clone().max_hold(ms(100)).validate(&settings).unwrap().ttl, ms(200));
     assert_eq!(code(lock.clone().metadata("a\nb").validate(&settings)), "INVALID_ARGUMENT");
     assert_eq!(code(lock.metadata("x".repeat(257)).validate(&settings)), "INVALID_ARGUMENT");
 }

@@ -78,7 +78,7 @@ pub(crate) fn checksum(text: &str) -> u32 {
     text.bytes().fold(0x811c_9dc5, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193))
 }
 
-/// Rounds up, so that `max_hold` stays longer than the ttl.
+/// Rounds up, so that a resume shortens neither `max_hold` nor `min_hold`.
 fn encode_time(time: Duration) -> String {
     u64::try_from(time.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX).to_string()
 }

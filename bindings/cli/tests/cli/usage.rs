@@ -82,7 +82,7 @@ fn g10_invalid_arguments_are_rejected_before_any_io() {
         (&["run", "~fl", "true"], "~fl"),
         (&["run", "--ttl", "50ms", "a", "true"], "100 ms to 24 h"),
         (&["run", "--ttl", "25h", "a", "true"], "100 ms to 24 h"),
-        (&["run", "--max-hold", "1s", "a", "true"], "longer than the ttl"),
+        (&["run", "--max-hold", "99ms", "a", "true"], "at least 100 ms"),
         (&["run", "-w", "11000d", "a", "true"], "10 years"),
         (&["inspect", "~fl"], "~fl"),
         (&["wait", ""], "empty"),

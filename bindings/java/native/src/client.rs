@@ -5,7 +5,9 @@ use std::sync::Arc;
 use fencelock::{ClientOptions, LockOptions};
 use fencelock_shared::OpenClient;
 use fencelock_shared::arguments;
-use fencelock_shared::duration::{CLIENT_TIMEOUT_RANGE, MIN_HOLD_RANGE, TIMEOUT_RANGE, TTL_RANGE};
+use fencelock_shared::duration::{
+    CLIENT_TIMEOUT_RANGE, MAX_HOLD_RANGE, MIN_HOLD_RANGE, TIMEOUT_RANGE, TTL_RANGE,
+};
 use fencelock_shared::model::ToModel;
 use jni::EnvUnowned;
 use jni::errors::ThrowRuntimeExAndDefault;
@@ -64,7 +66,7 @@ extern "system" fn Java_dev_fencelock_Native_lock<'l>(
         let allowed = [
             ("timeout", TIMEOUT_RANGE),
             ("ttl", TTL_RANGE),
-            ("max_hold", "a time longer than ttl, or none"),
+            ("max_hold", MAX_HOLD_RANGE),
             ("min_hold", MIN_HOLD_RANGE),
         ];
         let [timeout, ttl, max_hold, min_hold] = bytes::times(env, &times, allowed)?;

@@ -70,7 +70,8 @@ class LockOptions(TypedDict, total=False):
     renew: bool
     """False = a fixed lease. It ends after ``ttl`` unless you call ``lease.renew()``."""
     max_hold: float | timedelta | None
-    """The longest time for which a lease may be held, for holders that may hang."""
+    """The longest time for which a lease may be held, for holders that may hang or miss their
+    release: at least 100 ms. It never changes ``ttl``."""
     min_hold: float | timedelta | None
     """The shortest time for which the name stays taken after the acquire. An earlier release still
     returns at once. Use it for a short job that all servers start at the same time: only one of

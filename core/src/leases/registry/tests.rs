@@ -336,3 +336,11 @@ fn g4_a_long_renewal_asks_for_little_more_than_max_hold() {
         "{requested:?}"
     );
 }
+
+#[test]
+fn g2_a_successor_does_not_inherit_a_short_max_hold() {
+    let (first, unlimited) = (lease(1, LockOptions::new().max_hold(ms(100))), LockOptions::new());
+    assert_eq!(first.deadline(), first.acquired_at().plus(ms(100)));
+    let next = first.with_same_grant(&unlimited, first.acquired_at(), Arc::default());
+    assert_eq!(next.deadline(), lease(2, unlimited).deadline());
+}

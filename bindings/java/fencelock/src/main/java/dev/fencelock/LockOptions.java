@@ -95,7 +95,7 @@ public final class LockOptions {
      * Sets the longest time that a lease may be held, even if it is renewed. This guards against a
      * holder that hangs. The lease is lost when this time is over.
      *
-     * @param maxHold longer than the ttl; null = no limit, as by default
+     * @param maxHold at least 100 ms, and independent of the ttl; null = no limit, as by default
      * @return these options with that limit
      */
     public LockOptions maxHold(Duration maxHold) {

@@ -26,7 +26,7 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
      *   30 s if null
      * @param renew false for a fixed lease, which ends after its ttl unless you call [Lease.renew]
      * @param maxHold the longest time that a lease may be held, even if it is renewed. This guards
-     *   against a holder that hangs. Longer than the ttl; null = no limit
+     *   against a holder that hangs. At least 100 ms, and independent of the ttl; null = no limit
      * @param minHold the shortest time for which the name stays taken, counted from the acquire, up
      *   to 24 h. An earlier release returns at once. If all your servers start the same short job,
      *   it runs only once

@@ -442,7 +442,7 @@ class LockTest {
             for (limit in listOf((-1).milliseconds, Duration.INFINITE)) {
                 assertFails<InvalidArgumentException> { client.lock("a").acquire(limit) }
             }
-            assertFails<InvalidArgumentException> { client.lock("a", maxHold = 1.seconds) }
+            assertFails<InvalidArgumentException> { client.lock("a", maxHold = 0.05.seconds) }
             assertFails<InvalidArgumentException> { client.inspect("") }
         }
         val error = assertFails<InvalidArgumentException> { Fencelock.connect() }
