@@ -427,6 +427,21 @@ void fencelock_client_options_set_node_layout(fencelock_client_options *options,
                                               const char *node_layout);
 
 /**
+ * Sets the user name for the servers, which replaces the one in the URL unless it is empty.
+ *
+ * @param username UTF-8, copied.
+ */
+void fencelock_client_options_set_username(fencelock_client_options *options, const char *username);
+
+/**
+ * Sets the password for the servers, which replaces the one in the URL unless it is empty. It
+ * needs no percent-encoding, and never appears in a message.
+ *
+ * @param password UTF-8, copied.
+ */
+void fencelock_client_options_set_password(fencelock_client_options *options, const char *password);
+
+/**
  * Sets a file with the password, which replaces a password in the URL. Each new connection reads
  * it again, like the TLS files.
  *

@@ -54,7 +54,9 @@ impl Client {
     /// Like [`connect`](Client::connect), with options. They override the options in the URL.
     pub async fn connect_with(url: &str, options: ClientOptions) -> Result<Self> {
         let (url, from_url) = BackendUrl::parse(url)?;
-        let settings = options.or(from_url).into_settings(url.backend_kind()?)?;
+        let options = options.or(from_url);
+        let settings = options.clone().into_settings(url.backend_kind()?)?;
+        let url = url.with_login(&options.login)?;
         Ok(Client { handle: Arc::new(ClientHandle::connect(url, settings).await?) })
     }
 

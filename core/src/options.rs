@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::config::settings::{SentinelCredentials, Settings, TlsFiles};
+use crate::config::settings::{Credentials, Settings, TlsFiles};
 use crate::error::{Error, Result};
 use crate::protocol::messages::NO_LIMIT;
 
@@ -298,6 +298,7 @@ pub fn check_timeout(timeout: Option<Duration>) -> Result<()> {
 /// | `node_layout` (ZooKeeper) | `fl.node_layout` | `curator` | `curator`, `kazoo`, `curator-rw`, `kazoo-rw`, `plain` |
 /// | `replicas` (Redis) | `fl.replicas` | 0 | 0 to 100 |
 /// | `longest_ttl` (Redis quorum) | `fl.longest_ttl_ms` | 30 s | 3 s to 24 h, the same for all clients |
+/// | `username`, `password` (servers) | `fl.username`, `fl.password` | those before the host | any text |
 /// | `password_file` (servers) | `fl.password_file` | none | a file with the password |
 /// | `tls_ca` (Redis, ZooKeeper) | `fl.tls_ca` | the system's trusted CAs | a PEM file |
 /// | `tls_cert`, `tls_key` (Redis, ZooKeeper) | `fl.tls_cert`, `fl.tls_key` | none | PEM files, both or neither |
@@ -313,9 +314,10 @@ pub struct ClientOptions {
     pub(crate) node_layout: Option<NodeLayout>,
     pub(crate) replicas: Option<u32>,
     pub(crate) longest_ttl: Option<Duration>,
+    pub(crate) login: Credentials,
     pub(crate) password_file: Option<PathBuf>,
     pub(crate) tls: TlsFiles,
-    pub(crate) sentinel: SentinelCredentials,
+    pub(crate) sentinel: Credentials,
     pub(crate) lazy: Option<bool>,
     pub(crate) language: Option<&'static str>,
 }
@@ -429,8 +431,23 @@ impl ClientOptions {
         self
     }
 
-    /// Sets a file with the password, which replaces a password in the URL. Line breaks at its end
-    /// are ignored.
+    /// Sets the user name for the servers, which replaces the one in the URL unless it is empty.
+    #[must_use]
+    pub fn username(mut self, username: impl Into<String>) -> Self {
+        self.login.user = Some(username.into());
+        self
+    }
+
+    /// Sets the password for the servers, which replaces the one in the URL unless it is empty. It
+    /// needs no percent-encoding, and never appears in a message.
+    #[must_use]
+    pub fn password(mut self, password: impl Into<String>) -> Self {
+        self.login.password = Some(password.into());
+        self
+    }
+
+    /// Sets a file with the password, which replaces any other password for the servers. Line
+    /// breaks at its end are ignored.
     ///
     /// Each new connection uses the file's current content, so the password can change while the
     /// client runs. The same is true of the TLS files. On ZooKeeper, a session keeps its password.
@@ -514,6 +531,8 @@ impl ClientOptions {
                 self.replicas = Some(value.parse().map_err(|_| invalid("a whole number"))?);
             }
             "longest_ttl_ms" => self.longest_ttl = millis()?,
+            "username" => self.login.user = text(),
+            "password" => self.login.password = text(),
             "password_file" => self.password_file = Some(value.into()),
             "tls_ca" => self.tls.ca = Some(value.into()),
             "tls_cert" => self.tls.cert = Some(value.into()),
@@ -523,7 +542,7 @@ impl ClientOptions {
             "lazy" => self.lazy = Some(value.parse().map_err(|_| invalid("true or false"))?),
             _ => {
                 return Err(Error::invalid(format!(
-                    "unknown option fl.{name}; expected fl.prefix, fl.collection, fl.root, fl.node_layout, fl.connect_timeout_ms, fl.request_timeout_ms, fl.lazy, fl.replicas, fl.longest_ttl_ms, fl.password_file, fl.tls_ca, fl.tls_cert, fl.tls_key, fl.sentinel_user or fl.sentinel_password"
+                    "unknown option fl.{name}; expected fl.prefix, fl.collection, fl.root, fl.node_layout, fl.connect_timeout_ms, fl.request_timeout_ms, fl.lazy, fl.replicas, fl.longest_ttl_ms, fl.username, fl.password, fl.password_file, fl.tls_ca, fl.tls_cert, fl.tls_key, fl.sentinel_user or fl.sentinel_password"
                 )));
             }
         }
@@ -540,6 +559,8 @@ impl ClientOptions {
 
     /// Fills in the unset options from `url`.
     pub(crate) fn or(self, url: ClientOptions) -> Self {
+        let login = self.login.without_empty();
+        let url_password_file = url.password_file.filter(|_| login.password.is_none());
         ClientOptions {
             connect_timeout: self.connect_timeout.or(url.connect_timeout),
             request_timeout: self.request_timeout.or(url.request_timeout),
@@ -549,7 +570,8 @@ impl ClientOptions {
             node_layout: self.node_layout.or(url.node_layout),
             replicas: self.replicas.or(url.replicas),
             longest_ttl: self.longest_ttl.or(url.longest_ttl),
-            password_file: self.password_file.or(url.password_file),
+            login: login.or(url.login.without_empty()),
+            password_file: self.password_file.or(url_password_file),
             tls: self.tls.or(url.tls),
             sentinel: self.sentinel.or(url.sentinel),
             lazy: self.lazy.or(url.lazy),

@@ -12,6 +12,8 @@ mod common;
 mod deployments {
     #[cfg(all(feature = "mongodb", feature = "redis", feature = "zookeeper"))]
     mod frozen;
+    #[cfg(all(feature = "mongodb", feature = "redis", feature = "zookeeper"))]
+    mod login;
     #[cfg(feature = "mongodb")]
     mod mongodb;
     #[cfg(all(feature = "mongodb", feature = "redis", feature = "zookeeper"))]

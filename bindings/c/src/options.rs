@@ -238,6 +238,33 @@ pub unsafe extern "C" fn fencelock_client_options_set_node_layout(
     set(options, |o: ClientOptions| Ok(o.node_layout(layout.required("node_layout")?.parse()?)));
 }
 
+/// Sets the user name for the servers, which replaces the one in the URL unless it is empty.
+///
+/// @param username UTF-8, copied.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn fencelock_client_options_set_username(
+    options: *mut fencelock_client_options,
+    username: *const c_char,
+) {
+    // SAFETY: see the header's preamble on strings.
+    let username = unsafe { StrArg::new(username) };
+    set(options, |o: ClientOptions| Ok(o.username(username.required("username")?)));
+}
+
+/// Sets the password for the servers, which replaces the one in the URL unless it is empty. It
+/// needs no percent-encoding, and never appears in a message.
+///
+/// @param password UTF-8, copied.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn fencelock_client_options_set_password(
+    options: *mut fencelock_client_options,
+    password: *const c_char,
+) {
+    // SAFETY: see the header's preamble on strings.
+    let password = unsafe { StrArg::new(password) };
+    set(options, |o: ClientOptions| Ok(o.password(password.required("password")?)));
+}
+
 /// Sets a file with the password, which replaces a password in the URL. Each new connection reads
 /// it again, like the TLS files.
 ///

@@ -226,6 +226,14 @@ static void g10_the_first_invalid_option_is_reported(const void *unused) {
                FENCELOCK_INVALID_ARGUMENT);
     fencelock_client_options_free(options);
     options = fencelock_client_options_new();
+    fencelock_client_options_set_username(options, "app");
+    CHECK_CODE(fencelock_connect_with("redis://127.0.0.1:1/", options, &client, &err),
+               FENCELOCK_INVALID_ARGUMENT);
+    fencelock_client_options_set_password(options, "p@ss/w%rd");
+    CHECK_CODE(fencelock_connect_with("redis://127.0.0.1:1/", options, &client, &err),
+               FENCELOCK_UNAVAILABLE);
+    fencelock_client_options_free(options);
+    options = fencelock_client_options_new();
     fencelock_client_options_set_tls_ca(options, "/ca.pem");
     fencelock_client_options_set_replicas(options, 101);
     CHECK_CODE(fencelock_connect_with("redis://localhost/", options, &client, &err),

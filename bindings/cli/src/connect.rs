@@ -1,6 +1,7 @@
 //! Choosing the URL of the locks, and connecting to it.
 
-use std::env::{self, VarError};
+use std::env;
+use std::ffi::OsString;
 
 use fencelock::{Client, ClientOptions};
 
@@ -15,14 +16,11 @@ const EXAMPLES: &str = "such as redis://host/, or file:///var/tmp/fencelock for 
 pub(crate) fn url(option: Option<String>) -> Result<String, CliError> {
     let (url, origin) = match option {
         Some(url) => (url, "--url"),
-        None => match env::var(URL_VARIABLE) {
-            Ok(url) => (url, URL_VARIABLE),
-            Err(VarError::NotPresent) => {
+        None => match variable(URL_VARIABLE)? {
+            Some(url) => (url, URL_VARIABLE),
+            None => {
                 let text = format!("no URL given; set --url or {URL_VARIABLE}, {EXAMPLES}");
                 return Err(CliError::new(USAGE, text));
-            }
-            Err(VarError::NotUnicode(_)) => {
-                return Err(CliError::new(USAGE, format!("{URL_VARIABLE} is not UTF-8")));
             }
         },
     };
@@ -38,7 +36,19 @@ pub(crate) fn url(option: Option<String>) -> Result<String, CliError> {
     Ok(url)
 }
 
-/// Connects to the backend with one handshake.
+/// Connects to the backend with one handshake, and with the login from the environment.
 pub(crate) async fn connect(url: &str) -> Result<Client, CliError> {
-    Ok(Client::connect_with(url, ClientOptions::new().language("shell")).await?)
+    let mut options = ClientOptions::new().language("shell");
+    // `file:` has no login, so the variables must be meant for other commands of this shell.
+    if !url.starts_with("file:") {
+        options = options
+            .username(variable("FENCELOCK_USERNAME")?.unwrap_or_default())
+            .password(variable("FENCELOCK_PASSWORD")?.unwrap_or_default());
+    }
+    Ok(Client::connect_with(url, options).await?)
+}
+
+fn variable(name: &str) -> Result<Option<String>, CliError> {
+    let value = env::var_os(name).map(OsString::into_string).transpose();
+    value.map_err(|_| CliError::new(USAGE, format!("{name} is not UTF-8")))
 }

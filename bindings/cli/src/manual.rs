@@ -16,6 +16,10 @@ const ENVIRONMENT: &[(&str, &str)] = &[
         "The URL of the locks, unless --url is given. Use it for a URL with a password: \
          all users of the machine can see a command line.",
     ),
+    (
+        "FENCELOCK_USERNAME, FENCELOCK_PASSWORD",
+        "The login for the server, which replaces the one in the URL and needs no percent-encoding.",
+    ),
     ("FENCELOCK_NAME", "Set for the command of run: the name of the lock."),
     (
         "FENCELOCK_TOKEN",

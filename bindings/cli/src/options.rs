@@ -22,7 +22,8 @@ pub(crate) struct Options {
     /// URL of the locks: redis://host/, mongodb://host/, zookeeper://host/, file:///dir
     ///
     /// The default is the environment variable FENCELOCK_URL. One of the two is required. All users
-    /// of the machine can see a command line, so a URL with a password belongs in FENCELOCK_URL.
+    /// of the machine can see a command line, so a password belongs in FENCELOCK_URL, or without
+    /// percent-encoding in FENCELOCK_PASSWORD, next to FENCELOCK_USERNAME.
     #[arg(long, global = true, value_name = "URL")]
     pub(crate) url: Option<String>,
 

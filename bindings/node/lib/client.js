@@ -19,6 +19,8 @@ const CLIENT_OPTIONS = {
   collection: check.text,
   root: check.text,
   nodeLayout: check.text,
+  username: check.text,
+  password: check.text,
   passwordFile: check.text,
   tlsCa: check.text,
   tlsCert: check.text,

@@ -38,6 +38,13 @@ export interface ClientOptions {
    * fencelock's exclude each other.
    */
   nodeLayout?: 'curator' | 'kazoo' | 'curator-rw' | 'kazoo-rw' | 'plain'
+  /** The user name for the servers, which replaces the one in the URL unless it is empty. */
+  username?: string
+  /**
+   * The password for the servers, which replaces the one in the URL unless it is empty. It needs no
+   * percent-encoding, and never appears in a message.
+   */
+  password?: string
   /** A file with the password. Each new connection reads it again, like the TLS files. */
   passwordFile?: string
   /** A PEM file with certificate authorities, instead of the system's (Redis, ZooKeeper). */
@@ -140,7 +147,7 @@ export interface TransactionOptions {
 export type TransactionBody<Tx, T> = (tx: Tx, lease: Lease) => T | PromiseLike<T>
 
 /**
- * Connects to a backend: `redis://…`, `redis+unix://…`, `redis-cluster://…`, `redis-sentinel://…`,
+ * Connects to a backend: `redis://…`, `unix://…`, `redis-cluster://…`, `redis-sentinel://…`,
  * `redis-quorum://…`, the same with TLS as `rediss…`, `mongodb://…`, `mongodb+srv://…`,
  * `zookeeper://…`, `file:///dir` for the processes of one machine, `memory:` or `memory:NAME` for
  * this process and its workers.

@@ -56,6 +56,8 @@ test('g10 an unknown option is rejected', async () => {
     tlsCa: 'x',
     tlsCert: 'x',
     tlsKey: 'x',
+    username: 'x',
+    password: 'x',
     passwordFile: 'x',
     sentinelUser: 'x',
     sentinelPassword: 'x',

@@ -194,9 +194,9 @@ def test_g10_async_calls_check_as_well(client: Client) -> None:
         client.lock("a").acquire_async(timeout="5").send(None)  # type: ignore[call-overload]
 
 
-def test_g10_a_password_argument_names_the_cure_and_never_shows() -> None:
-    with pytest.raises(TypeError, match=r"in the URL.*password_file") as error:
-        fencelock.connect("redis://127.0.0.1:1/", password="hunter2")  # type: ignore[call-arg]
+def test_g10_a_password_argument_never_shows() -> None:
+    with pytest.raises(fencelock.Unavailable) as error:
+        fencelock.connect("redis://127.0.0.1:1/", username="app", password="hunter2@/%")
     assert "hunter2" not in str(error.value)
 
 

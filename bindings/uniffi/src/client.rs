@@ -15,7 +15,7 @@ use crate::lock::{Lock, LockOptions};
 use crate::pending::{AcquireMode, PendingAcquire, PendingConnect};
 
 /// Options of a client. A missing option has its default.
-#[derive(Clone, Debug, Default, uniffi::Record)]
+#[derive(Clone, Default, uniffi::Record)]
 pub struct ClientOptions {
     /// The connect timeout in seconds.
     pub connect_timeout: Option<f64>,

@@ -32,8 +32,7 @@ impl Passwords {
     pub(crate) fn with_file(self, file: Option<&Path>) -> Result<Self> {
         let Some(file) = file else { return Ok(self) };
         if cfg!(target_family = "wasm") {
-            let message =
-                "password_file is not supported in WebAssembly; put the password in the URL";
+            let message = "password_file is not supported in WebAssembly; use the option password";
             return Err(Error::new(ErrorKind::Unsupported, message));
         }
         let path = file.to_owned();

@@ -123,27 +123,30 @@ impl TlsFiles {
     }
 }
 
-/// The credentials for the sentinels.
+/// A user name and a password. The `Debug` output shows neither.
 #[derive(Clone, Default)]
-pub(crate) struct SentinelCredentials {
+pub(crate) struct Credentials {
     pub(crate) user: Option<String>,
     pub(crate) password: Option<String>,
 }
 
-impl SentinelCredentials {
+impl Credentials {
     pub(crate) fn is_empty(&self) -> bool {
         self.user.is_none() && self.password.is_none()
     }
 
-    pub(crate) fn or(self, other: SentinelCredentials) -> Self {
-        SentinelCredentials {
-            user: self.user.or(other.user),
-            password: self.password.or(other.password),
-        }
+    /// Unsets empty texts, which is how many configurations say that a server has no password.
+    pub(crate) fn without_empty(self) -> Self {
+        let given = |text: Option<String>| text.filter(|text| !text.is_empty());
+        Credentials { user: given(self.user), password: given(self.password) }
+    }
+
+    pub(crate) fn or(self, other: Credentials) -> Self {
+        Credentials { user: self.user.or(other.user), password: self.password.or(other.password) }
     }
 }
 
-impl std::fmt::Debug for SentinelCredentials {
+impl std::fmt::Debug for Credentials {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(if self.is_empty() { "none" } else { "given" })
     }
@@ -156,6 +159,7 @@ impl ClientOptions {
     /// isn't there.
     pub(crate) fn into_settings(self, backend_kind: BackendKind) -> Result<Settings> {
         use BackendKind::{File, Memory, MongoDb, Quorum, Redis, ZooKeeper};
+        let servers = &[Redis, Quorum, MongoDb, ZooKeeper];
         for (option, is_given, kinds) in [
             ("prefix", self.prefix.is_some(), &[Memory, File, Redis, Quorum] as &[BackendKind]),
             ("collection", self.collection.is_some(), &[MongoDb]),
@@ -163,7 +167,9 @@ impl ClientOptions {
             ("node_layout", self.node_layout.is_some(), &[ZooKeeper]),
             ("replicas", self.replicas.is_some_and(|n| n > 0), &[Redis]),
             ("longest_ttl", self.longest_ttl.is_some(), &[Quorum]),
-            ("password_file", self.password_file.is_some(), &[Redis, Quorum, MongoDb, ZooKeeper]),
+            ("username", self.login.user.is_some(), servers),
+            ("password", self.login.password.is_some(), servers),
+            ("password_file", self.password_file.is_some(), servers),
             ("tls_*", !self.tls.is_empty(), &[Redis, Quorum, ZooKeeper]),
             ("sentinel_*", !self.sentinel.is_empty(), &[Redis]),
         ] {
@@ -238,7 +244,7 @@ pub(crate) struct Settings {
     pub(crate) replicas: u32,
     pub(crate) password_file: Option<PathBuf>,
     pub(crate) tls: TlsFiles,
-    pub(crate) sentinel: SentinelCredentials,
+    pub(crate) sentinel: Credentials,
     pub(crate) lazy: bool,
     language: &'static str,
 }

@@ -1,14 +1,14 @@
 //! Splits a URL into the backend's own part and the client options that begin with `fl.`.
 
-use percent_encoding::percent_decode_str;
+use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
 use crate::config::passwords::Passwords;
-use crate::config::settings::BackendKind;
+use crate::config::settings::{BackendKind, Credentials};
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::ClientOptions;
 
 /// The supported URLs, for error messages.
-pub(crate) const SUPPORTED_SCHEMES: &str = "memory:, memory:NAME, file:///dir, redis://, redis+unix://, redis-cluster://, redis-sentinel:// and redis-quorum:// (rediss with TLS; valkey means redis), mongodb://, mongodb+srv:// and zookeeper://";
+pub(crate) const SUPPORTED_SCHEMES: &str = "memory:, memory:NAME, file:///dir, redis://, redis+unix:// or unix://, redis-cluster://, redis-sentinel:// and redis-quorum:// (rediss with TLS; valkey means redis), mongodb://, mongodb+srv:// and zookeeper://";
 
 /// The URL of a backend, without the client options. Its `Debug` output shows no password.
 #[derive(Clone)]
@@ -31,7 +31,7 @@ impl BackendUrl {
         if credentials(url).is_some_and(|text| text.contains(':') && text.contains(['/', '?', '#']))
         {
             return Err(Error::invalid(
-                "the URL has an @ after a /, ? or #; write these characters as %2F, %3F and %23 in a password, and @ as %40 in a path or an option",
+                "the URL has an @ after a /, ? or #; write these characters as %2F, %3F and %23 in a password, and @ as %40 in a path or an option, or use the option password",
             ));
         }
         let scheme = match scheme.to_ascii_lowercase() {
@@ -67,6 +67,43 @@ impl BackendUrl {
         Ok((BackendUrl { scheme, url }, options))
     }
 
+    /// Writes the options `username` and `password` into the URL, so that each backend treats them
+    /// exactly like the credentials before the host.
+    pub(crate) fn with_login(self, login: &Credentials) -> Result<Self> {
+        if login.is_empty() {
+            return Ok(self);
+        }
+        let (written, rest) = self
+            .split_login()
+            .ok_or_else(|| Error::invalid(format!("the URL must begin with {}://", self.scheme)))?;
+        let encode = |text: &String| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
+        let user = login.user.as_ref().map(encode).or(written.user).unwrap_or_default();
+        let needs_user =
+            matches!(self.backend_kind()?, BackendKind::MongoDb | BackendKind::ZooKeeper);
+        if needs_user && user.is_empty() {
+            return Err(Error::invalid(
+                "password is given without a user; set the option username",
+            ));
+        }
+        let url = match login.password.as_ref().map(encode).or(written.password) {
+            Some(password) => format!("{}://{user}:{password}@{rest}", self.scheme),
+            None => format!("{}://{user}@{rest}", self.scheme),
+        };
+        Ok(BackendUrl { url, ..self })
+    }
+
+    /// Returns the credentials before the host, still percent-encoded, and the rest of the URL.
+    /// Returns `None` if no `//` follows the scheme.
+    pub(crate) fn split_login(&self) -> Option<(Credentials, &str)> {
+        let rest = self.without_scheme().strip_prefix("//")?;
+        let authority = rest.split(['/', '?', '#']).next()?;
+        let (login, rest) =
+            authority.rfind('@').map_or(("", rest), |at| (&rest[..at], &rest[at + 1..]));
+        let (user, password) = login.split_once(':').unwrap_or((login, ""));
+        let login = Credentials { user: Some(user.into()), password: Some(password.into()) };
+        Some((login.without_empty(), rest))
+    }
+
     /// Returns the kind of backend for this scheme.
     pub(crate) fn backend_kind(&self) -> Result<BackendKind> {
         let unsupported = |text: &str| {
@@ -78,10 +115,12 @@ impl BackendUrl {
                     "don't work in WebAssembly, which has only Redis and memory:; use a native package",
                 )
             }
-            "redis+unix" if cfg!(not(unix)) => unsupported("need Linux or macOS; use redis://"),
+            "unix" | "redis+unix" if cfg!(not(unix)) => {
+                unsupported("need Linux or macOS; use redis://")
+            }
             "memory" => Ok(BackendKind::Memory),
             "file" => Ok(BackendKind::File),
-            "redis" | "rediss" | "redis+unix" | "redis-cluster" | "rediss-cluster"
+            "redis" | "rediss" | "unix" | "redis+unix" | "redis-cluster" | "rediss-cluster"
             | "redis-sentinel" | "rediss-sentinel" => Ok(BackendKind::Redis),
             "redis-quorum" | "rediss-quorum" => Ok(BackendKind::Quorum),
             "mongodb" | "mongodb+srv" => Ok(BackendKind::MongoDb),
@@ -105,7 +144,8 @@ impl BackendUrl {
 
     /// Returns the passwords before the host and in the backend's options.
     pub(crate) fn passwords(&self) -> Passwords {
-        let written = credentials(&self.url).and_then(|text| Some(text.split_once(':')?.1));
+        let written = self.split_login().and_then(|(login, _)| login.password);
+        let written = written.as_deref();
         let decoded = written.map(|text| percent_decode_str(text).decode_utf8_lossy());
         let passwords = Passwords::default().with(written).with(decoded.as_deref());
         self.options().fold(passwords, |passwords, (name, value)| {
@@ -192,6 +232,28 @@ mod tests {
         assert!(options.tls.paths().eq(["a", "b", "c"].map(std::path::Path::new)));
         let settings = options.into_settings(BackendKind::Redis).unwrap();
         assert!(settings.tls.paths().all(std::path::Path::is_absolute));
+    }
+
+    #[test]
+    fn g10_username_and_password_each_replace_their_part_of_the_url() {
+        for (url, user, password, expected) in [
+            ("redis://h:1/2", "", "@/%", "redis://:%40%2F%25@h:1/2"),
+            ("redis://u:p@h", "", "", "redis://u:p@h"),
+            ("redis://u:p@ss@h", "a:b", "", "redis://a%3Ab:p@ss@h"),
+            ("redis://h?fl.username=u&fl.password=p", "", "q", "redis://u:q@h"),
+            ("redis://h?fl.password_file=f", "", "q", "redis://:q@h"),
+            ("unix:///a@b?db=1", "u", "p", "unix://u:p@/a@b?db=1"),
+            ("mongodb://u:p@a,b/shop", "", "q", "mongodb://u:q@a,b/shop"),
+            ("mongodb://h", "", "q", "INVALID_ARGUMENT"),
+            ("zookeeper://h", "", "q", "INVALID_ARGUMENT"),
+            ("redis+unix:/a", "", "q", "INVALID_ARGUMENT"),
+        ] {
+            let (url, from_url) = BackendUrl::parse(url).unwrap();
+            let options = ClientOptions::new().username(user).password(password).or(from_url);
+            let url = url.with_login(&options.login);
+            assert_eq!(url.map_or_else(|e| e.kind().code().into(), |url| url.url), expected);
+            assert_eq!(options.password_file, None);
+        }
     }
 
     #[test]

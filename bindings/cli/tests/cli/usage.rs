@@ -2,6 +2,8 @@
 
 use std::process::Command;
 
+use fencelock_testkit::redis::RedisServer;
+
 use crate::fixture::{Finished, Fixture, Running};
 
 fn plain(args: &[&str], url: Option<&str>) -> Finished {
@@ -106,6 +108,19 @@ fn a_name_may_begin_with_a_dash() {
     let fixture = Fixture::file();
     for args in [&["run", "--", "-n", "--", "true"][..], &["run", "--", "-n", "true"]] {
         fixture.run(args).assert_silent(0);
+    }
+}
+
+#[test]
+#[ignore = "needs a server: make test-cli"]
+fn the_login_comes_from_the_environment() {
+    let server = RedisServer::start();
+    server.query::<()>(&["ACL", "SETUSER", "app", "on", ">p@ss/w%rd", "~*", "&*", "+@all"]);
+    for (password, code) in [("p@ss/w%rd", 0), ("wrong", 77)] {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_fencelock"));
+        command.args(["run", "--url", &server.url(), "a", "true"]);
+        command.env("FENCELOCK_USERNAME", "app").env("FENCELOCK_PASSWORD", password);
+        assert_eq!(Running::start(command).end().code(), code);
     }
 }
 

@@ -45,6 +45,10 @@ class ClientOptions(TypedDict, total=False):
     node_layout: str | None
     """ZooKeeper: the lock library that your other services use. Its locks and fencelock's exclude
     each other. ``curator``, ``kazoo``, ``curator-rw``, ``kazoo-rw`` or ``plain``."""
+    username: str | None
+    """The user name for the servers, instead of the one in the URL."""
+    password: str | None
+    """The password for the servers, instead of the one in the URL. It needs no percent-encoding."""
     password_file: str | None
     """A file with the password. Each new connection reads it again, like the TLS files."""
     tls_ca: str | None
@@ -112,13 +116,7 @@ def _connect_call(url: str | None, options: ClientOptions) -> _native.Call:
     return _native.Client.connect(url, _check_option_names("connect", options, ClientOptions))
 
 
-_LOGIN = (
-    ". Put the login in the URL, as in redis://user:password@host/. Escape the password with "
-    'urllib.parse.quote(password, safe=""), or pass `password_file=`'
-)
 _CURES = {
-    "username": _LOGIN,
-    "password": _LOGIN,
     "blocking": ". Use `lock.acquire(blocking=False)`",
     "blocking_timeout": ". Here, `timeout` limits the wait, and redis-py's `timeout` is `ttl`",
     "skip_if_locked": ". Decorate with `@client.lock(name).skip_if_locked`",

@@ -154,7 +154,9 @@ pub(super) async fn driver_options(
     }
     let user = options.credential.as_ref().and_then(|credential| credential.username.as_ref());
     if settings.password_file.is_some() && user.is_none() {
-        return Err(Error::invalid("password_file is given, but the URL names no user"));
+        return Err(Error::invalid(
+            "password_file is given, but the URL names no user; set the option username",
+        ));
     }
     if let Some(Tls::Enabled(tls)) = &mut options.tls {
         tls.ca_file_path = anchor(tls.ca_file_path.take());

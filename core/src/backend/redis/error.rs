@@ -250,7 +250,7 @@ impl ServerName {
                 ErrorKind::Conflict,
                 "the lock's key has another Redis type; it was left untouched",
             ),
-            "NOAUTH" => auth_failed("asks for a password; give it in the URL"),
+            "NOAUTH" => auth_failed("asks for a password; give it in the URL or in the option password"),
             "WRONGPASS" => auth_failed("rejected the user name or password"),
             "DENIED" => auth_failed("is in protected mode and rejects other hosts"),
             "NOPERM" => auth_failed("denies this user a permission that locks need"),

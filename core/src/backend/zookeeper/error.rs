@@ -74,7 +74,7 @@ impl Ensemble {
             RequestError::AuthFailed => Error::new(
                 ErrorKind::AuthFailed,
                 format!(
-                    "{self} rejected the login; the URL needs the user and password for a digest or SASL DIGEST-MD5 login, and Kerberos isn't supported"
+                    "{self} rejected the login; the client needs the user name and password for a digest or SASL DIGEST-MD5 login, and Kerberos isn't supported"
                 ),
             ),
             RequestError::EphemeralParent => Error::new(

@@ -4,13 +4,13 @@ use percent_encoding::percent_decode_str;
 use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo, RedisConnectionInfo};
 
 use crate::config::passwords::Passwords;
-use crate::config::settings::{SentinelCredentials, Settings};
+use crate::config::settings::{Credentials, Settings};
 use crate::config::url::BackendUrl;
 use crate::error::{Error, Result};
 
 const REDIS_PORT: u16 = 6379;
 const SENTINEL_PORT: u16 = 26379;
-const URL_SYNTAX_HINT: &str = "expected redis://[user:password@]host[:port][/database], redis+unix:///path[?db=&username=&password=], redis-cluster://[user:password@]host:port,host:port, redis-sentinel://[user:password@]host:port,host:port/service[/database] and redis-quorum://[user:password@]host:port,host:port,host:port[/database]; with rediss in place of redis they use TLS";
+const URL_SYNTAX_HINT: &str = "expected redis://[user:password@]host[:port][/database], unix://[user:password@]/path[?db=], redis-cluster://[user:password@]host:port,host:port, redis-sentinel://[user:password@]host:port,host:port/service[/database] and redis-quorum://[user:password@]host:port,host:port,host:port[/database]; with rediss in place of redis they use TLS";
 
 /// URL options from redis-py, go-redis, Lettuce, ioredis and Celery that fencelock accepts and
 /// ignores. Never add an option that selects the server, the database or the keys.
@@ -123,7 +123,7 @@ impl Deployment {
                 }
                 (DeploymentKind::Quorum, addresses, info)
             }
-            _ => parse_single_server_url(&target.url)?,
+            _ => parse_unix_url(target)?,
         };
         let settings = apply_query_options(info.redis_settings().clone(), target)?;
         if settings.db() < 0 {
@@ -146,7 +146,7 @@ impl Deployment {
 }
 
 /// Returns the settings to connect to the sentinels.
-pub(crate) fn sentinel_settings(user: &SentinelCredentials) -> Result<RedisConnectionInfo> {
+pub(crate) fn sentinel_settings(user: &Credentials) -> Result<RedisConnectionInfo> {
     let settings = RedisConnectionInfo::default();
     Ok(match (&user.user, &user.password) {
         (None, None) => settings,
@@ -215,6 +215,24 @@ fn parse_single_server_url(
 ) -> Result<(DeploymentKind, Vec<ConnectionAddr>, ConnectionInfo)> {
     let info = parse_with_driver(url)?;
     Ok((DeploymentKind::Single, vec![info.addr().clone()], info))
+}
+
+/// Parses `unix://[user:password@]/path` as redis-py does. The driver rejects such credentials.
+fn parse_unix_url(
+    target: &BackendUrl,
+) -> Result<(DeploymentKind, Vec<ConnectionAddr>, ConnectionInfo)> {
+    let Some((login, rest)) = target.split_login() else {
+        return parse_single_server_url(&target.url);
+    };
+    let (kind, addresses, info) = parse_single_server_url(&format!("unix://{rest}"))?;
+    let mut settings = info.redis_settings().clone();
+    if let Some(user) = login.user {
+        settings = settings.set_username(percent_decode_str(&user).decode_utf8_lossy());
+    }
+    if let Some(password) = login.password {
+        settings = settings.set_password(percent_decode_str(&password).decode_utf8_lossy());
+    }
+    Ok((kind, addresses, info.set_redis_settings(settings)))
 }
 
 /// Parses a single-server URL with the `redis` crate.
@@ -301,6 +319,7 @@ mod tests {
         for (url, kind, addresses, db, tls) in [
             ("redis://h/3", DeploymentKind::Single, &["h:6379"][..], 3, false),
             ("rediss://u:p@h:1", DeploymentKind::Single, &["h:1"], 0, true),
+            ("unix://u:p@/a%20b?db=2", DeploymentKind::Single, &["/a b"], 2, false),
             ("redis+unix:///a/b?db=2", DeploymentKind::Single, &["/a/b"], 2, false),
             (
                 "redis-cluster://a,b:2,[::1]:3",

@@ -161,6 +161,27 @@ public final class ClientOptions {
     }
 
     /**
+     * Sets the user name for the servers, which replaces the one in the URL unless it is empty.
+     *
+     * @param username any text
+     * @return these options with this user name
+     */
+    public ClientOptions username(String username) {
+        return with("username", username);
+    }
+
+    /**
+     * Sets the password for the servers, which replaces the one in the URL unless it is empty. It
+     * needs no percent-encoding, and never appears in a message.
+     *
+     * @param password any text
+     * @return these options with this password
+     */
+    public ClientOptions password(String password) {
+        return with("password", password);
+    }
+
+    /**
      * Sets a file with the password, which replaces a password in the URL. Each new connection reads
      * it again, like the TLS files.
      *

@@ -107,6 +107,8 @@ class ClientTest {
         for (ClientOptions ofServers : List.of(
                 none.replicas(1),
                 none.longestTtl(Duration.ofSeconds(5)),
+                none.username("x"),
+                none.password("x"),
                 none.tlsCa("x"),
                 none.tlsCert("x", "x"),
                 none.sentinelAuth("x", "x"))) {

@@ -197,6 +197,9 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
          * @param root the parent node of the locks, an absolute path (ZooKeeper)
          * @param nodeLayout the naming scheme for the nodes of waiters: `curator`, `kazoo`,
          *   `curator-rw`, `kazoo-rw` or `plain` (ZooKeeper)
+         * @param username the user name for the servers, instead of the one in the URL
+         * @param password the password for the servers, instead of the one in the URL. It needs no
+         *   percent-encoding, and never appears in a message
          * @param passwordFile a file with the password, which each new connection reads again
          * @param tlsCa a PEM file with trusted authorities, which replace those of the system
          *   (Redis, ZooKeeper)
@@ -221,6 +224,8 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
             collection: String? = null,
             root: String? = null,
             nodeLayout: String? = null,
+            username: String? = null,
+            password: String? = null,
             passwordFile: String? = null,
             tlsCa: String? = null,
             tlsCert: String? = null,
@@ -237,6 +242,8 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
                 "collection" to collection,
                 "root" to root,
                 "node_layout" to nodeLayout,
+                "username" to username,
+                "password" to password,
                 "password_file" to passwordFile,
                 "tls_ca" to tlsCa,
                 "tls_cert" to tlsCert,

@@ -451,6 +451,8 @@ class LockTest {
         assertFails<InvalidArgumentException> { Fencelock.connect("zookeeper://127.0.0.1:1/", nodeLayout = "x") }
         assertFails<InvalidArgumentException> { Fencelock.connect("memory:", replicas = 1) }
         assertFails<InvalidArgumentException> { Fencelock.connect("memory:", longestTtl = 5.seconds) }
+        assertFails<InvalidArgumentException> { Fencelock.connect("memory:", username = "x") }
+        assertFails<InvalidArgumentException> { Fencelock.connect("memory:", password = "x") }
         assertFails<InvalidArgumentException> { Fencelock.connect("memory:", tlsCa = "x", tlsCert = "x", tlsKey = "x") }
         assertFails<InvalidArgumentException> {
             Fencelock.connect("memory:", sentinelUser = "x", sentinelPassword = "x")

@@ -90,6 +90,12 @@ class OwnServerTest {
     }
 
     @Test
+    void theLoginPropertiesNeedNoPercentEncoding() {
+        App app = redis("port=" + port, "password=plain").set("fencelock.url=redis://127.0.0.1:" + port);
+        assertLocksInRedis(app.set("fencelock.username=shop", "fencelock.password=shop" + PASSWORD));
+    }
+
+    @Test
     void aUrlWithOnlyAPassword() {
         assertLocksInRedis(redis("url=redis://plain@127.0.0.1:" + port));
     }

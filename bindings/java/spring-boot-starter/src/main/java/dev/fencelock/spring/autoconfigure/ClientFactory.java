@@ -6,6 +6,7 @@ import dev.fencelock.InvalidArgumentException;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
+import java.util.Objects;
 import org.apache.commons.logging.LogFactory;
 import org.springframework.beans.factory.BeanFactoryUtils;
 import org.springframework.beans.factory.annotation.AnnotatedBeanDefinition;
@@ -33,20 +34,23 @@ final class ClientFactory {
     static Fencelock connect(FencelockProperties properties, ApplicationContext context) {
         String url = properties.getUrl();
         if (StringUtils.hasText(url)) {
-            return connect(url, "fencelock.url");
+            return connect(url, properties, "fencelock.url");
         } else if (url != null) {
             // An empty URL is usually a missing secret. Other services keep their locks at the real URL.
             throw needsUrl("The property fencelock.url or the variable FENCELOCK_URL is empty");
         }
         try {
-            return connect(urlOf(context), "Spring Boot's properties");
+            return connect(urlOf(context), properties, "Spring Boot's properties");
         } catch (InvalidArgumentException error) {
             throw needsUrl("fencelock can't use the application's own server: " + error.getMessage());
         }
     }
 
-    private static Fencelock connect(String url, String origin) {
-        Fencelock client = Fencelock.connect(url, ClientOptions.defaults().lazy(true));
+    private static Fencelock connect(String url, FencelockProperties properties, String origin) {
+        ClientOptions options = ClientOptions.defaults()
+                .username(Objects.toString(properties.getUsername(), ""))
+                .password(Objects.toString(properties.getPassword(), ""));
+        Fencelock client = Fencelock.connect(url, options.lazy(true));
         LogFactory.getLog(ClientFactory.class)
                 .info("fencelock keeps its locks in " + ServerUrl.withoutSecrets(url) + " (from " + origin + ")");
         return client;

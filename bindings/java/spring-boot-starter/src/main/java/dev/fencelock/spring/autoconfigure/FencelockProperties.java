@@ -22,6 +22,12 @@ public class FencelockProperties {
      */
     private String url;
 
+    /** User name for the backend, which replaces the one in the URL. */
+    private String username;
+
+    /** Password for the backend, which replaces the one in the URL and needs no percent-encoding. */
+    private String password;
+
     /** Longest time that a method with @Locked waits for its lock. */
     private Duration timeout = Duration.ofSeconds(30);
 
@@ -56,6 +62,22 @@ public class FencelockProperties {
 
     public void setUrl(String url) {
         this.url = url;
+    }
+
+    public String getUsername() {
+        return username;
+    }
+
+    public void setUsername(String username) {
+        this.username = username;
+    }
+
+    public String getPassword() {
+        return password;
+    }
+
+    public void setPassword(String password) {
+        this.password = password;
     }
 
     public Duration getTimeout() {
