@@ -204,7 +204,9 @@ impl Client {
     ///
     /// `connect` logs a warning if the servers are configured to evict held locks.
     pub async fn guarantees(&self) -> Result<Vec<Guarantee>> {
-        self.read(|backend| backend.guarantees()).await
+        let mut all = self.read(|backend| backend.guarantees()).await?;
+        all.extend(self.handle.url().skips_certificate_check().then(Guarantee::unchecked_tls));
+        Ok(all)
     }
 
     /// Returns the statistics of this client in this process, by group. No I/O.

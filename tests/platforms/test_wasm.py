@@ -91,6 +91,7 @@ def test_g10_other_urls_are_unsupported(host: Worker) -> None:
     for url in ("file:///a", "mongodb://a/", "zookeeper://a/?fl.lazy=true", "redis+unix:///a"):
         assert host("connect", url).startswith("UNSUPPORTED"), url
     assert "NODE_EXTRA_CA_CERTS" in host("connect", "rediss://a/?fl.tls_ca=ca.pem")
+    assert "NODE_EXTRA_CA_CERTS" in host("connect", "rediss://a/?ssl_cert_reqs=none")
 
 
 def test_a_server_that_is_down_is_unavailable(host: Worker) -> None:

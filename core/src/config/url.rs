@@ -142,6 +142,13 @@ impl BackendUrl {
         })
     }
 
+    /// Returns true if the URL has redis-py's `ssl_cert_reqs=none`, and no other value for it.
+    pub(crate) fn skips_certificate_check(&self) -> bool {
+        let options = self.options().filter(|(name, _)| name.eq_ignore_ascii_case("ssl_cert_reqs"));
+        let mut values = options.map(|(_, value)| value.to_ascii_lowercase()).peekable();
+        values.peek().is_some() && values.all(|value| value == "none" || value == "cert_none")
+    }
+
     /// Returns the passwords before the host and in the backend's options.
     pub(crate) fn passwords(&self) -> Passwords {
         let written = self.split_login().and_then(|(login, _)| login.password);

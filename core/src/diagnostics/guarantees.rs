@@ -7,7 +7,8 @@ use std::fmt;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Guarantee {
-    /// The kind of risk: `restart`, `memory`, `failover`, `outage`, `clock`, `sessions` or `reach`.
+    /// The kind of risk: `restart`, `memory`, `failover`, `outage`, `clock`, `sessions`, `reach`
+    /// or `tls`.
     pub subject: &'static str,
     /// Tells whether locks are safe from this risk.
     pub safety: Safety,
@@ -55,6 +56,13 @@ impl Guarantee {
     pub(crate) fn with_remedy(mut self, remedy: impl Into<String>) -> Self {
         self.remedy = Some(remedy.into());
         self
+    }
+
+    /// Returns the risk of `ssl_cert_reqs=none`.
+    pub(crate) fn unchecked_tls() -> Self {
+        let text = "The server's certificate is not checked, so an attacker on the network can read the password and break locks.";
+        Guarantee::new("tls", Safety::Risk, text)
+            .with_remedy("replace ssl_cert_reqs=none with fl.tls_ca=FILE")
     }
 
     /// Merges the guarantees of several servers, keeping the worst one per subject.

@@ -24,6 +24,11 @@ impl ClientHandle {
     pub(crate) async fn connect(url: BackendUrl, settings: Settings) -> Result<Self> {
         let engine = Engine::current()?;
         let inner = engine.call(ClientInner::connect(engine, &url, &settings)).await?;
+        if url.skips_certificate_check() {
+            tracing::warn!(
+                "the server's certificate is not checked, because of ssl_cert_reqs=none; use tls_ca instead if you can"
+            );
+        }
         let handle = ClientHandle {
             url,
             settings,
@@ -32,6 +37,10 @@ impl ClientHandle {
         };
         handle.inner.get_or_try_init(|| Ok::<_, Error>(ClientRef::new(inner.clone())))?;
         Ok(handle)
+    }
+
+    pub(crate) fn url(&self) -> &BackendUrl {
+        &self.url
     }
 
     pub(crate) fn settings(&self) -> &Settings {

@@ -92,6 +92,23 @@ async fn a_quorum_works_over_tls() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn ssl_cert_reqs_none_accepts_any_certificate_and_is_reported_as_a_risk() {
+    let authority = CertificateAuthority::new("untrusted");
+    let expired = authority.self_signed("server", "db.example", 2021);
+    let servers = [0; 4].map(|_| start(&authority.ca_file(), &expired, "no"));
+    let [single, quorum @ ..] = servers.each_ref().map(|(_, port)| format!("127.0.0.1:{port}"));
+    for url in [format!("rediss://{single}"), format!("rediss-quorum://{}", quorum.join(","))] {
+        let client = Client::connect(&format!("{url}?ssl_cert_reqs=none")).await.unwrap();
+        client.lock("a").unwrap().acquire().await.unwrap().release().await.unwrap();
+        let last = client.guarantees().await.unwrap().pop().unwrap();
+        assert_eq!((last.subject, last.safety.as_str()), ("tls", "risk"));
+        let strict = format!("{url}?ssl_cert_reqs=required");
+        let (code, text) = expect_rejected(&strict, ClientOptions::new()).await;
+        assert_eq!(code, "AUTH_FAILED", "{text}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn connecting_installs_no_default_crypto_provider() {
     // The default provider is global, and the drivers in other tests may install one.
     if !is_alone_in_process("connecting_installs_no_default_crypto_provider") {
@@ -203,6 +220,8 @@ async fn a_node_that_announces_its_address_may_have_a_certificate_for_the_host_o
     client.lock("a").unwrap().acquire().await.unwrap().release().await.unwrap();
     let (code, text) = expect_rejected(&url("127.0.0.1"), trusting()).await;
     assert_eq!(code, "AUTH_FAILED", "{text}");
+    let unchecked = Client::connect(&(url("127.0.0.1") + "?ssl_cert_reqs=none")).await.unwrap();
+    unchecked.lock("a").unwrap().acquire().await.unwrap().release().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

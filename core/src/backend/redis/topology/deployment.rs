@@ -55,13 +55,11 @@ const IGNORED_OPTIONS: &[&str] = &[
     "write_timeout",
 ];
 /// URL options that are accepted only with these values, which match what fencelock does anyway.
-const IGNORED_OPTION_VALUE_PAIRS: &[(&str, &str)] = &[
-    ("skip_verify", "false"),
-    ("ssl_cert_reqs", "cert_required"),
-    ("ssl_cert_reqs", "required"),
-    ("ssl_check_hostname", "true"),
-    ("verifypeer", "full"),
-];
+const IGNORED_OPTION_VALUE_PAIRS: &[(&str, &str)] =
+    &[("skip_verify", "false"), ("ssl_check_hostname", "true"), ("verifypeer", "full")];
+
+/// The values of `ssl_cert_reqs` with which redis-py checks the certificate.
+const STRICT_CERT_REQS: &[&str] = &["required", "cert_required", "optional", "cert_optional"];
 
 /// The servers in a Redis URL, and the settings for connecting to them.
 pub(crate) struct Deployment {
@@ -72,6 +70,7 @@ pub(crate) struct Deployment {
     /// Credentials and database, for the servers that store locks.
     pub(crate) settings: RedisConnectionInfo,
     pub(crate) tls: bool,
+    pub(crate) skips_certificate_check: bool,
     pub(crate) passwords: Passwords,
 }
 
@@ -92,7 +91,13 @@ impl Deployment {
         let tls = scheme.starts_with("rediss");
         if tls && target.url.contains('#') {
             return Err(invalid_url_error(
-                "it ends in #…, but the server's certificate is always checked",
+                "it ends in #…, but only ssl_cert_reqs=none turns the certificate check off",
+            ));
+        }
+        let skips_certificate_check = target.skips_certificate_check();
+        if skips_certificate_check && !tls {
+            return Err(Error::invalid(
+                "ssl_cert_reqs=none is given, but the URL does not ask for TLS; begin it with rediss, or remove the option",
             ));
         }
         let rest = target.without_scheme();
@@ -141,7 +146,7 @@ impl Deployment {
         }
         let passwords = target.passwords().with(client.sentinel.password.as_deref());
         let passwords = passwords.with_file(password_file)?;
-        Ok(Deployment { kind, addresses, settings, tls, passwords })
+        Ok(Deployment { kind, addresses, settings, tls, skips_certificate_check, passwords })
     }
 }
 
@@ -185,13 +190,15 @@ fn apply_query_options(
             // The driver has already applied these options, unless credentials before the host
             // override them.
             "user" | "username" | "pass" | "password" | "protocol" => {}
+            "ssl_cert_reqs" | "ssl_check_hostname" if target.skips_certificate_check() => {}
+            "ssl_cert_reqs" if STRICT_CERT_REQS.contains(&&*value.to_ascii_lowercase()) => {}
             lower if IGNORED_OPTIONS.contains(&lower) => ignored.push(name),
             lower if IGNORED_OPTION_VALUE_PAIRS.contains(&(lower, &value.to_ascii_lowercase())) => {
                 ignored.push(name);
             }
             "ssl_cert_reqs" | "ssl_check_hostname" | "skip_verify" | "verifypeer" => {
                 return Err(invalid_url_error(&format!(
-                    "{name} would skip a check, but the server's certificate is always checked"
+                    "this value of {name} is not supported; use either ssl_cert_reqs=required, which checks the certificate and its host name, or ssl_cert_reqs=none, which checks neither"
                 )));
             }
             // Keep the option's name out of the error. If the option `password` contains an
@@ -382,6 +389,21 @@ mod tests {
     }
 
     #[test]
+    fn g10_only_an_explicit_none_turns_the_certificate_check_off() {
+        for (url, is_skipped) in [
+            ("rediss://h", false),
+            ("rediss://h?ssl_cert_reqs=CERT_REQUIRED", false),
+            ("rediss://h?ssl_cert_reqs=optional", false),
+            ("rediss://h?ssl_check_hostname=False&ssl_cert_reqs=none", true),
+            ("rediss-cluster://a,b?ssl_cert_reqs=CERT_NONE", true),
+            ("rediss-sentinel://a,b/m?ssl_cert_reqs=None", true),
+            ("rediss-quorum://a,b,c?ssl_cert_reqs=none", true),
+        ] {
+            assert_eq!(parse(url).unwrap().skips_certificate_check, is_skipped, "{url}");
+        }
+    }
+
+    #[test]
     fn g10_an_invalid_url_is_rejected_without_showing_the_password() {
         for url in [
             "redis-cluster:a",
@@ -402,7 +424,10 @@ mod tests {
             "redis://u:hunter2@h/?db=x",
             "redis://u:hunter2@h/?keyPrefix=a",
             "redis-cluster://u:hunter2@h/?db=1",
-            "rediss://u:hunter2@h/?ssl_cert_reqs=none",
+            "redis://u:hunter2@h/?ssl_cert_reqs=none",
+            "rediss://u:hunter2@h/?ssl_cert_reqs=",
+            "rediss://u:hunter2@h/?ssl_cert_reqs=none&ssl_cert_reqs=required",
+            "rediss://u:hunter2@h/?ssl_check_hostname=false",
             "redis://h/?username=hunter2",
         ] {
             let error = parse(url).err().unwrap_or_else(|| panic!("{url} was accepted"));

@@ -8,12 +8,13 @@ use std::time::Duration;
 use redis::ConnectionAddr;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
+use tokio_rustls::rustls::client::danger::ServerCertVerifier;
 use tokio_rustls::rustls::crypto::{CryptoProvider, aws_lc_rs};
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio_rustls::rustls::{AlertDescription, ClientConfig, Error as TlsError, RootCertStore};
 
-use super::verifier::{Verifier, is_leaf};
+use super::verifier::{NoVerifier, Verifier, is_leaf};
 use crate::backend::redis::error::RequestError;
 use crate::backend::redis::topology::deployment::Deployment;
 use crate::config::reloaded::Reloaded;
@@ -23,8 +24,8 @@ use crate::runtime::clock::with_timeout;
 use crate::runtime::fork::ForkSafeLazy;
 use crate::runtime::host::Stream;
 
-/// The TLS settings of a client. fencelock always checks the server's certificate and its name, and
-/// you can't turn this off. Without the check, an attacker on the network could break every lock.
+/// The TLS settings of a client. fencelock checks the server's certificate and its name, unless the
+/// URL has `ssl_cert_reqs=none`.
 #[derive(Clone)]
 pub(crate) struct Tls {
     config: Reloaded<Arc<ClientConfig>>,
@@ -55,7 +56,8 @@ impl Tls {
             _ => None,
         });
         let (hosts, owned_files): (Arc<[_]>, _) = (hosts.collect(), files.clone());
-        let load = move || load_config(&owned_files, hosts.clone()).map(Arc::new);
+        let skips_check = deployment.skips_certificate_check;
+        let load = move || load_config(&owned_files, hosts.clone(), skips_check).map(Arc::new);
         Ok(Tls { config: Reloaded::new(files.paths(), load)? })
     }
 
@@ -82,7 +84,11 @@ impl Tls {
     }
 }
 
-fn load_config(files: &TlsFiles, url_hosts: Arc<[ServerName<'static>]>) -> Result<ClientConfig> {
+fn load_config(
+    files: &TlsFiles,
+    url_hosts: Arc<[ServerName<'static>]>,
+    skips_check: bool,
+) -> Result<ClientConfig> {
     // Use the application's default crypto provider, if it has installed one. fencelock never
     // installs a process-wide default.
     let provider = CryptoProvider::get_default()
@@ -93,12 +99,16 @@ fn load_config(files: &TlsFiles, url_hosts: Arc<[ServerName<'static>]>) -> Resul
         None => (system_roots(), Vec::new()),
     };
     let algorithms = provider.signature_verification_algorithms;
-    let verifier = Verifier { roots, private, url_hosts, algorithms };
+    let verifier: Arc<dyn ServerCertVerifier> = if skips_check {
+        Arc::new(NoVerifier(algorithms))
+    } else {
+        Arc::new(Verifier { roots, private, url_hosts, algorithms })
+    };
     let config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(|error| Error::invalid(format!("TLS cannot be set up: {error}")))?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(verifier));
+        .with_custom_certificate_verifier(verifier);
     match (&files.cert, &files.key) {
         (None, None) => Ok(config.with_no_client_auth()),
         (Some(cert), Some(key)) => {

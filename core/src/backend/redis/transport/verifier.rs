@@ -98,6 +98,46 @@ impl ServerCertVerifier for Verifier {
     }
 }
 
+/// Accepts every server, for `ssl_cert_reqs=none`. It skips the signatures too, because they prove
+/// nothing about an unchecked key, and checking them would reject certificates of X.509 version 1.
+#[derive(Debug)]
+pub(super) struct NoVerifier(pub(super) WebPkiSupportedAlgorithms);
+
+impl ServerCertVerifier for NoVerifier {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.supported_schemes()
+    }
+}
+
 /// Returns true if the certificate says that it may not sign others.
 pub(super) fn is_leaf(certificate: &[u8]) -> bool {
     let Ok(parsed) = Certificate::from_der(certificate) else { return false };
