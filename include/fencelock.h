@@ -422,6 +422,7 @@ void fencelock_client_options_set_root(fencelock_client_options *options, const 
  * the lock excludes.
  *
  * @param node_layout "curator" (the default), "kazoo", "curator-rw", "kazoo-rw" or "plain".
+ * Once you set it, a lock's name can't contain / or %, so the parent nodes belong in the root.
  */
 void fencelock_client_options_set_node_layout(fencelock_client_options *options,
                                               const char *node_layout);

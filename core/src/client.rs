@@ -16,7 +16,6 @@ use crate::leases::client_handle::ClientHandle;
 use crate::leases::close::CloseMode;
 use crate::leases::retry::Retry;
 use crate::lock::Lock;
-use crate::name::Name;
 use crate::options::{ClientOptions, LockOptions};
 use crate::protocol::messages::AcquireMode;
 use crate::protocol::owner::parse_trace;
@@ -86,7 +85,7 @@ impl Client {
     /// # Errors
     ///
     /// Returns `InvalidArgument` if the name is empty, exceeds 1024 bytes, contains NUL or begins
-    /// with `~fl`.
+    /// with `~fl`. With [`node_layout`](ClientOptions::node_layout), it also rejects `/` and `%`.
     pub fn lock(&self, name: &str) -> Result<Lock> {
         self.lock_with(name, LockOptions::new())
     }
@@ -168,7 +167,7 @@ impl Client {
     /// Returns `Unavailable` if the backend doesn't reply within the request timeout. The other
     /// errors are those of [`Lock::acquire`].
     pub async fn inspect(&self, name: &str) -> Result<LockInfo> {
-        let name = Name::new(name)?;
+        let name = self.handle.settings().check_name(name)?;
         let info = self.read(|backend| backend.inspect(&name)).await;
         let mut info = info.map_err(|e| e.for_lock(&name))?;
         self.handle.inner()?.local_queues.add_waiters_to(&mut info);
@@ -220,7 +219,7 @@ impl Client {
     /// Use it in emergencies only. A former holder may not notice until its next renewal, so two
     /// holders can briefly believe that they have the lock.
     pub async fn force_release(&self, name: &str) -> Result<bool> {
-        let name = Name::new(name)?;
+        let name = self.handle.settings().check_name(name)?;
         let inner = self.handle.inner()?;
         inner.check_usable()?;
         // This request is never repeated, because it could then end the next holder's lease too.

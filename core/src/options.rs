@@ -402,7 +402,8 @@ impl ClientOptions {
     }
 
     /// Sets how waiters name their nodes (ZooKeeper). The names determine which other libraries'
-    /// locks are compatible.
+    /// locks are compatible. Once you set it, a lock's name can't contain `/` or `%`, so the
+    /// parents of the lock's node belong in [`root`](ClientOptions::root).
     #[must_use]
     pub fn node_layout(mut self, layout: NodeLayout) -> Self {
         self.node_layout = Some(layout);

@@ -228,6 +228,7 @@ pub unsafe extern "C" fn fencelock_client_options_set_root(
 /// the lock excludes.
 ///
 /// @param node_layout "curator" (the default), "kazoo", "curator-rw", "kazoo-rw" or "plain".
+/// Once you set it, a lock's name can't contain / or %, so the parent nodes belong in the root.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fencelock_client_options_set_node_layout(
     options: *mut fencelock_client_options,

@@ -35,7 +35,8 @@ export interface ClientOptions {
   root?: string
   /**
    * The lock library that your other services use (ZooKeeper), default `curator`. Its locks and
-   * fencelock's exclude each other.
+   * fencelock's exclude each other. Once you set it, a lock's name can't contain `/` or `%`, so the
+   * parents of the lock's node belong in `root`.
    */
   nodeLayout?: 'curator' | 'kazoo' | 'curator-rw' | 'kazoo-rw' | 'plain'
   /** The user name for the servers, which replaces the one in the URL unless it is empty. */

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::reloaded::anchor;
 use crate::error::{Error, ErrorKind, Result};
+use crate::name::Name;
 use crate::options::{ClientOptions, NodeLayout, TTL_RANGE};
 use crate::protocol::timing::PollSchedule;
 use crate::runtime::system::{host_name, process_id};
@@ -199,7 +200,7 @@ impl ClientOptions {
             prefix: self.prefix.unwrap_or_else(|| "fencelock:".to_owned()),
             collection: self.collection.unwrap_or_else(|| DEFAULT_COLLECTION.to_owned()),
             root: self.root.unwrap_or_else(|| "/fencelock".to_owned()),
-            node_layout: self.node_layout.unwrap_or_default(),
+            node_layout: self.node_layout,
             replicas: self.replicas.unwrap_or(0),
             password_file: anchor(self.password_file),
             tls: TlsFiles {
@@ -240,7 +241,8 @@ pub(crate) struct Settings {
     pub(crate) prefix: String,
     pub(crate) collection: String,
     pub(crate) root: String,
-    pub(crate) node_layout: NodeLayout,
+    /// The layout that the user has chosen, in order to share locks with another library.
+    pub(crate) node_layout: Option<NodeLayout>,
     pub(crate) replicas: u32,
     pub(crate) password_file: Option<PathBuf>,
     pub(crate) tls: TlsFiles,
@@ -265,6 +267,27 @@ impl Settings {
     /// Returns the time for which the reply to an attempt counts, although others have followed.
     pub(crate) fn late_reply_timeout(&self) -> Duration {
         self.retry_interval() * self.backend_kind.attempts_in_flight()
+    }
+
+    /// Validates the name of a lock.
+    ///
+    /// On ZooKeeper, fencelock escapes `/` and `%`, but other libraries don't. With such a name,
+    /// their lock and fencelock's would have different nodes, and both could be held at once.
+    pub(crate) fn check_name(&self, text: &str) -> Result<Name> {
+        let name = Name::new(text)?;
+        if self.node_layout.is_none() || !text.contains(['/', '%']) {
+            return Ok(name);
+        }
+        let fix = match text.rsplit_once('/') {
+            Some((parent, last)) if !last.is_empty() && !last.contains('%') => {
+                format!("move {parent:?} into the option root, and use the name {last:?}")
+            }
+            _ => "only the option root may have them, so choose another name for both locks".into(),
+        };
+        let message = format!(
+            "with node_layout set, a name can't contain / or %, because the other library would lock a different node; {fix}"
+        );
+        Err(Error::invalid(message).for_lock(&name))
     }
 
     /// Validates the ttl and rounds it down to whole milliseconds.
@@ -313,7 +336,7 @@ impl Settings {
             BackendKind::Quorum => {
                 "a majority of the servers can only tell one holder from all others"
             }
-            BackendKind::ZooKeeper if self.node_layout == NodeLayout::Plain => {
+            BackendKind::ZooKeeper if self.node_layout == Some(NodeLayout::Plain) => {
                 "the names of the node layout \"plain\" have no room for a limit"
             }
             _ => return Ok(()),

@@ -37,7 +37,7 @@ impl LockSpec {
         settings: &Settings,
     ) -> Result<Self> {
         let names: Result<Vec<_>> =
-            names.into_iter().map(|name| Name::new(name.as_ref())).collect();
+            names.into_iter().map(|name| settings.check_name(name.as_ref())).collect();
         let mut names = names?;
         names.sort_unstable();
         names.dedup();

@@ -101,7 +101,7 @@ impl ZooKeeper {
             SessionPool::new(config, root.clone(), events.clone(), settings.connect_timeout);
         let inner = ZooKeeperInner {
             ensemble,
-            layout: PathLayout { root, naming: settings.node_layout },
+            layout: PathLayout { root, naming: settings.node_layout.unwrap_or_default() },
             sessions: Arc::new(sessions),
             events,
             nodes: Mutex::default(),

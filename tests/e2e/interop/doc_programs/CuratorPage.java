@@ -13,7 +13,7 @@ final class CuratorPage {
         CuratorFramework curator = CuratorFrameworkFactory.newClient(arguments[0], new ExponentialBackoffRetry(100, 3));
         curator.start();
         InterProcessMutex old = new InterProcessMutex(curator, arguments[1] + "/product-123");
-        String url = "zookeeper://" + arguments[0] + "/?fl.root=" + arguments[1];
+        String url = "zookeeper://" + arguments[0] + "/?fl.node_layout=curator&fl.root=" + arguments[1];
         NamedLock lock = Fencelock.connect(url).lock("product-123");
         Runnable before = () -> {
             try {

@@ -129,9 +129,10 @@ public final class ClientOptions {
 
     /**
      * Sets the naming scheme for the nodes of waiters (ZooKeeper). Only libraries with the same
-     * scheme exclude each other.
+     * scheme exclude each other. Once you set it, a lock's name can't contain {@code /} or {@code %},
+     * so the parents of the lock's node belong in {@link #root}.
      *
-     * @param layout {@code curator}, {@code kazoo} or {@code plain}
+     * @param layout {@code curator}, {@code kazoo}, {@code curator-rw}, {@code kazoo-rw} or {@code plain}
      * @return these options with this layout
      */
     public ClientOptions nodeLayout(String layout) {

@@ -196,7 +196,7 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
          * @param collection the collection that keeps the locks, as `database.collection` (MongoDB)
          * @param root the parent node of the locks, an absolute path (ZooKeeper)
          * @param nodeLayout the naming scheme for the nodes of waiters: `curator`, `kazoo`,
-         *   `curator-rw`, `kazoo-rw` or `plain` (ZooKeeper)
+         *   `curator-rw`, `kazoo-rw` or `plain` (ZooKeeper). With it, lock names can't contain `/` or `%`
          * @param username the user name for the servers, instead of the one in the URL
          * @param password the password for the servers, instead of the one in the URL. It needs no
          *   percent-encoding, and never appears in a message
