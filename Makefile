@@ -127,6 +127,7 @@ lint-rust: tools-rust tools-lint .venv/.ready
 	cargo clippy $(LOCKED) -p fencelock-adapters --all-features --all-targets -- -D warnings
 	for backend in memory file redis mongodb zookeeper; do for targets in --all-targets --test=deployments; do \
 		cargo clippy $(LOCKED) -p fencelock --no-default-features --features $$backend $$targets -- -D warnings; done; done
+	tree=$$(cargo tree $(LOCKED) -p fencelock --features zookeeper --edges normal) && ! grep -E ' (aws-lc-rs|ring) ' <<<"$$tree"
 	$(VENV)/cargo-deny check bans licenses sources
 	cargo test --quiet $(LOCKED) -p fencelock-c-header
 	tests/chaos/mutate.py --check

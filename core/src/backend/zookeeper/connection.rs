@@ -117,6 +117,9 @@ impl Connector {
         let options = self.options.clone().with_fail_eagerly();
         let mut connecting = Box::pin(async {
             match &self.certificates {
+                #[cfg(not(feature = "aws-lc-rs"))]
+                Some(tls) => match **tls {},
+                #[cfg(feature = "aws-lc-rs")]
                 Some(tls) => options.with_tls(tls.options()).secure_connect(&host).await,
                 None => options.connect(&host).await,
             }

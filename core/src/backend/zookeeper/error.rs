@@ -50,14 +50,16 @@ pub(super) struct Ensemble {
     /// The number of servers in the URL.
     pub(super) server_count: usize,
     passwords: Passwords,
+    uses_tls: bool,
 }
 
 impl Ensemble {
-    pub(super) fn new(hosts: &[String], passwords: Passwords) -> Self {
+    pub(super) fn new(hosts: &[String], passwords: Passwords, uses_tls: bool) -> Self {
         Ensemble {
             name: format!("ZooKeeper at {}", hosts.join(",")),
             server_count: hosts.len(),
             passwords,
+            uses_tls,
         }
     }
 
@@ -93,6 +95,11 @@ impl Ensemble {
             RequestError::SessionEnded => {
                 Error::unavailable(format!("the session at {self} has ended"))
             }
+            // The driver reports a failed handshake like a server that is down.
+            RequestError::Unreachable(why) if self.uses_tls => Error::unavailable(format!(
+                "{self} cannot be reached over TLS: {}; if it is running, check that the port uses TLS, that its certificate matches tls_ca and the host, and that it trusts tls_cert",
+                hide(why)
+            )),
             RequestError::Unreachable(why) => {
                 Error::unavailable(format!("{self} cannot be reached: {}", hide(why)))
             }

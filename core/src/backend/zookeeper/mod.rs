@@ -51,6 +51,7 @@ mod sequence;
 mod session;
 #[cfg(test)]
 mod tests;
+#[cfg_attr(not(feature = "aws-lc-rs"), path = "no_tls.rs")]
 mod tls;
 
 /// The time that the result of a release is kept, because a caller that timed out may retry.
@@ -95,7 +96,7 @@ impl ZooKeeper {
         let address = Address::parse(target, settings.password_file.is_some())?;
         let root = Root::new(&settings.root, &address.chroot)?;
         let passwords = target.passwords().with_file(settings.password_file.as_deref())?;
-        let ensemble = Ensemble::new(&address.hosts, passwords.clone());
+        let ensemble = Ensemble::new(&address.hosts, passwords.clone(), !settings.tls.is_empty());
         let config = SessionConfig::new(address, passwords, settings)?;
         let sessions =
             SessionPool::new(config, root.clone(), events.clone(), settings.connect_timeout);

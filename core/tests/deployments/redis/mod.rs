@@ -8,4 +8,5 @@ mod managed;
 mod quorum;
 mod replicas;
 mod sentinel;
+#[cfg(feature = "aws-lc-rs")]
 mod tls;

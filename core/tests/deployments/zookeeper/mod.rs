@@ -5,4 +5,5 @@ mod doctor;
 mod outages;
 mod partitions;
 mod permissions;
+#[cfg(feature = "aws-lc-rs")]
 mod tls;

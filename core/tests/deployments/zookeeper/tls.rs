@@ -83,7 +83,8 @@ async fn over_tls_only_certificates_of_the_ca_are_trusted() {
     let url = format!("zookeeper://{}/", port.host());
     first_connect(&url, trusting()).await.close().await;
     // First the client doesn't trust the server, then the server doesn't trust the client.
-    expect_rejected(&url, trusting().tls_ca(untrusted.ca_file())).await;
+    let text = expect_rejected(&url, trusting().tls_ca(untrusted.ca_file())).await;
+    assert!(text.contains("certificate"), "{text}");
     expect_rejected(&url, ClientOptions::new().tls_ca(authority.ca_file())).await;
     let (cert, key) = untrusted.sign("client", "client", 2100);
     expect_rejected(&url, trusting().tls_cert(cert).tls_key(key)).await;

@@ -114,7 +114,7 @@ async fn g4_long_replies_arrive_and_huge_ones_only_cost_the_connection() {
     let authority = fencelock_testkit::CertificateAuthority::new("trusted");
     let (cert, key) = authority.sign("server", "127.0.0.1", 2100);
     let [ca, cert, key] = [authority.ca_file(), cert, key].map(|path| path.display().to_string());
-    for is_tls in [false, true] {
+    for is_tls in [false, cfg!(feature = "aws-lc-rs")] {
         #[rustfmt::skip]
         let server = RedisServer::start_with(&[
             "--tls-port", fencelock_testkit::redis::SECOND_PORT,

@@ -9,7 +9,7 @@ use redis::ConnectionAddr;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::client::danger::ServerCertVerifier;
-use tokio_rustls::rustls::crypto::{CryptoProvider, aws_lc_rs};
+use tokio_rustls::rustls::crypto::CryptoProvider;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio_rustls::rustls::{AlertDescription, ClientConfig, Error as TlsError, RootCertStore};
@@ -19,7 +19,7 @@ use crate::backend::redis::error::RequestError;
 use crate::backend::redis::topology::deployment::Deployment;
 use crate::config::reloaded::Reloaded;
 use crate::config::settings::TlsFiles;
-use crate::error::{Error, Result};
+use crate::error::{Error, ErrorKind, Result};
 use crate::runtime::clock::with_timeout;
 use crate::runtime::fork::ForkSafeLazy;
 use crate::runtime::host::Stream;
@@ -84,16 +84,22 @@ impl Tls {
     }
 }
 
+/// Returns the program's provider, or else that of the cargo feature. It installs no default.
+fn provider() -> Result<Arc<CryptoProvider>> {
+    let provider = CryptoProvider::get_default().cloned();
+    #[cfg(feature = "aws-lc-rs")]
+    let provider = provider
+        .or_else(|| Some(tokio_rustls::rustls::crypto::aws_lc_rs::default_provider().into()));
+    let message = "TLS needs a rustls provider; call CryptoProvider::install_default before you connect, or turn on the cargo feature \"aws-lc-rs\" of the crate fencelock";
+    provider.ok_or_else(|| Error::new(ErrorKind::Unsupported, message))
+}
+
 fn load_config(
     files: &TlsFiles,
     url_hosts: Arc<[ServerName<'static>]>,
     skips_check: bool,
 ) -> Result<ClientConfig> {
-    // Use the application's default crypto provider, if it has installed one. fencelock never
-    // installs a process-wide default.
-    let provider = CryptoProvider::get_default()
-        .cloned()
-        .unwrap_or_else(|| Arc::new(aws_lc_rs::default_provider()));
+    let provider = provider()?;
     let (roots, private) = match &files.ca {
         Some(ca) => load_private_roots(ca)?,
         None => (system_roots(), Vec::new()),
