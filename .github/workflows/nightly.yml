@@ -25,6 +25,7 @@ jobs:
           git config --global --add safe.directory "$PWD"
           make test-all
           make test-mongodb-aws node
+          .venv/bin/cargo-deny check advisories
       - uses: actions/upload-artifact@v4
         if: failure()
         with: { name: test-logs, path: target/test-logs }
