@@ -105,7 +105,8 @@ pub(crate) struct WaitOptions {
     #[arg(short, long, visible_alias = "nb")]
     nonblock: bool,
 
-    /// Fail if the lock is not acquired within SECS. 0.5 is half a second, and 0 is the same as -n
+    /// Fail if the lock is not acquired within SECS. 0.5 is half a second, and 0 is the same as -n.
+    /// The wait begins after connecting, so an unreachable server fails the start with exit code 69
     #[arg(short, long, visible_alias = "timeout", value_name = "SECS", value_parser = time::parse, allow_hyphen_values = true)]
     wait: Option<Duration>,
 
@@ -181,6 +182,9 @@ impl Run {
             _ => &self.command,
         };
         match argv.first() {
+            Some(first) if first == "-c" || first == "--command" => {
+                Err(CliError::new(USAGE, "flock's -c doesn't exist; write NAME -- sh -c 'COMMAND'"))
+            }
             Some(first) if first.as_encoded_bytes().starts_with(b"-") => {
                 let first = first.to_string_lossy();
                 let text = format!("{first:?} is where the command begins; options go before NAME");

@@ -74,6 +74,7 @@ fn g10_invalid_arguments_are_rejected_before_any_io() {
         (&["run", "--grace", "x", "a", "true"], None, 64, "--grace"),
         (&["man", "nosuch"], None, 64, "nosuch"),
         (&["run", "a", "--max-hld", "5m", "true"], nowhere, 64, "options go before NAME"),
+        (&["run", "a", "-c", "echo ran"], nowhere, 64, "sh -c"),
         (&["redis://u:geheim@h/", "run"], None, 64, "(a URL)"),
     ] {
         plain(args, url).assert_failed(code, why);
