@@ -4,7 +4,12 @@ package dev.fencelock;
 public final class AuthFailedException extends FencelockException {
     private static final long serialVersionUID = 1L;
 
-    AuthFailedException(String message) {
+    /**
+     * Creates an exception, for frameworks and tests.
+     *
+     * @param message the problem and a remedy
+     */
+    public AuthFailedException(String message) {
         super("AUTH_FAILED", message);
     }
 }

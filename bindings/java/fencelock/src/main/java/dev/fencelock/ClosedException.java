@@ -4,7 +4,12 @@ package dev.fencelock;
 public final class ClosedException extends FencelockException {
     private static final long serialVersionUID = 1L;
 
-    ClosedException(String message) {
+    /**
+     * Creates an exception, for frameworks and tests.
+     *
+     * @param message the problem and a remedy
+     */
+    public ClosedException(String message) {
         super("CLOSED", message);
     }
 }

@@ -4,7 +4,12 @@ package dev.fencelock;
 public final class ConflictException extends FencelockException {
     private static final long serialVersionUID = 1L;
 
-    ConflictException(String message) {
+    /**
+     * Creates an exception, for frameworks and tests.
+     *
+     * @param message the problem and a remedy
+     */
+    public ConflictException(String message) {
         super("CONFLICT", message);
     }
 }

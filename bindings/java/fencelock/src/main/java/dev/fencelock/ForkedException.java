@@ -4,7 +4,12 @@ package dev.fencelock;
 public final class ForkedException extends FencelockException {
     private static final long serialVersionUID = 1L;
 
-    ForkedException(String message) {
+    /**
+     * Creates an exception, for frameworks and tests.
+     *
+     * @param message the problem and a remedy
+     */
+    public ForkedException(String message) {
         super("FORKED", message);
     }
 }

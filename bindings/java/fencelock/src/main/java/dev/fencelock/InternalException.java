@@ -4,7 +4,12 @@ package dev.fencelock;
 public final class InternalException extends FencelockException {
     private static final long serialVersionUID = 1L;
 
-    InternalException(String message) {
+    /**
+     * Creates an exception, for frameworks and tests.
+     *
+     * @param message the problem and a remedy
+     */
+    public InternalException(String message) {
         super("INTERNAL", message);
     }
 }

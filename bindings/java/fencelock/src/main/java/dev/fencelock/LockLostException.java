@@ -7,7 +7,12 @@ package dev.fencelock;
 public final class LockLostException extends FencelockException {
     private static final long serialVersionUID = 1L;
 
-    LockLostException(String message) {
+    /**
+     * Creates an exception, for frameworks and tests.
+     *
+     * @param message the problem and a remedy
+     */
+    public LockLostException(String message) {
         super("LOST", message);
     }
 }

@@ -9,7 +9,12 @@ public final class LockTimeoutException extends FencelockException {
     /** The number of waiters ahead of this one; null if unknown. */
     private final Integer ahead;
 
-    LockTimeoutException(String message) {
+    /**
+     * Creates an exception, for frameworks and tests. Its {@link #holder} and {@link #ahead} are null.
+     *
+     * @param message the problem and a remedy
+     */
+    public LockTimeoutException(String message) {
         this(message, null, null);
     }
 

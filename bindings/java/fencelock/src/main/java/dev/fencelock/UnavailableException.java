@@ -4,7 +4,12 @@ package dev.fencelock;
 public final class UnavailableException extends FencelockException {
     private static final long serialVersionUID = 1L;
 
-    UnavailableException(String message) {
+    /**
+     * Creates an exception, for frameworks and tests.
+     *
+     * @param message the problem and a remedy
+     */
+    public UnavailableException(String message) {
         super("UNAVAILABLE", message);
     }
 }

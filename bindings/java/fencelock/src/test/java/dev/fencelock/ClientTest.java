@@ -32,7 +32,7 @@ class ClientTest {
     static Path directory;
 
     @Test
-    void eachErrorKindHasItsOwnClass() {
+    void eachErrorKindHasItsOwnClassThatTestsCanConstruct() throws Exception {
         TestHooks.require();
         String[] codes = new String(TestHooks.errorCodesForTest(), StandardCharsets.UTF_8).split(" ");
         assertTrue(codes.length >= 11);
@@ -40,6 +40,12 @@ class ClientTest {
             FencelockException error = Errors.of(code, "text");
             assertEquals(code, error.code());
             assertEquals("text", error.getMessage(), "fell to the default");
+            assertEquals(
+                    code,
+                    error.getClass()
+                            .getConstructor(String.class)
+                            .newInstance("text")
+                            .code());
             if (!code.equals("INTERNAL")) {
                 assertNotEquals(InternalException.class, error.getClass());
             }
