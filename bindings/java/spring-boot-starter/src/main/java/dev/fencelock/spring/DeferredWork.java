@@ -1,5 +1,6 @@
 package dev.fencelock.spring;
 
+import dev.fencelock.UnfencedException;
 import java.lang.reflect.ParameterizedType;
 import java.util.Arrays;
 import java.util.HashSet;
@@ -82,6 +83,11 @@ final class DeferredWork {
             return findInValue(((HttpEntity<?>) result).getBody());
         }
         return IS_DEFERRED.get(result.getClass()) ? result : null;
+    }
+
+    /** Returns the error for a value that {@link #findInValue} has found. */
+    static UnfencedException error(String name, Object deferred) {
+        return new UnfencedException("lock \"" + name + "\": " + describe(deferred.getClass()));
     }
 
     static String describe(Class<?> deferred) {

@@ -5,6 +5,7 @@ import java.time.Duration;
 
 /** The settings of {@link Locked}, apart from the name. */
 final class LockSettings {
+    static final LockSettings PLAIN = new LockSettings(LockOptions.defaults(), false, false, null, false);
     static final LockSettings FENCED = new LockSettings(LockOptions.defaults(), false, true, null, false);
 
     final LockOptions options;

@@ -17,20 +17,60 @@ import org.springframework.transaction.support.TransactionCallback;
 import org.springframework.transaction.support.TransactionTemplate;
 
 /**
- * Runs fenced transactions where {@link Locked} has no effect: inside the same object, or for a part
- * of a method. Inject the bean by its type. For a plain lock, inject {@link Fencelock}.
+ * Runs code under a lock where {@link Locked} has no effect: inside the same object, or for a part
+ * of a method. Inject the bean by its type. Its locks follow {@code fencelock.ttl} and {@code
+ * fencelock.timeout}. For other options, such as {@code maxHold}, inject {@link Fencelock}.
  */
 public final class Locks {
     final FencelockProperties properties;
 
     private final Fencelock client;
     private final Supplier<PlatformTransactionManager> manager;
-    private final Warnings warnings = new Warnings("Locks.inTransaction");
+    private final Warnings plainWarnings = new Warnings("Locks.run or Locks.call");
+    private final Warnings fencedWarnings = new Warnings("Locks.inTransaction");
 
     Locks(Fencelock client, Supplier<PlatformTransactionManager> manager, FencelockProperties properties) {
         this.client = client;
         this.manager = manager;
         this.properties = properties;
+    }
+
+    /**
+     * Runs a body under a plain lock, as {@link Locked} does without a fence, so you need no database.
+     * If a transaction is open, the lock lasts until that transaction's callbacks have run.
+     *
+     * @param <T> the type of the result
+     * @param name the name of the lock
+     * @param body the work, which must be done when the body returns
+     * @return the result of the body
+     * @throws dev.fencelock.LockTimeoutException if {@code fencelock.timeout} is over
+     * @throws dev.fencelock.CancelledException if an interrupt ends the wait
+     * @throws dev.fencelock.LockLostException if the lock was lost during the body
+     * @throws dev.fencelock.UnfencedException if the body returns unfinished work, such as a future
+     */
+    public <T> T call(String name, Supplier<T> body) {
+        LockedCall call = new LockedCall(this, Collections.singletonList(name), LockSettings.PLAIN, plainWarnings);
+        return call.run(() -> call.runBody(() -> {
+            T result = body.get();
+            Object deferred = DeferredWork.findInValue(result);
+            if (deferred != null) {
+                throw DeferredWork.error(name, deferred);
+            }
+            return result;
+        }));
+    }
+
+    /**
+     * Does the same as {@link #call} for a body without a result.
+     *
+     * @param name the name of the lock
+     * @param body the work
+     */
+    public void run(String name, Runnable body) {
+        call(name, () -> {
+            body.run();
+            return null;
+        });
     }
 
     /**
@@ -64,7 +104,7 @@ public final class Locks {
             throw new InvalidArgumentException("there is no name to lock; pass one or more names");
         }
         TransactionTemplate template = new TransactionTemplate(manager.get());
-        LockedCall call = new LockedCall(this, new ArrayList<>(names), LockSettings.FENCED, warnings);
+        LockedCall call = new LockedCall(this, new ArrayList<>(names), LockSettings.FENCED, fencedWarnings);
         return call.run(() -> template.execute(status -> call.runBody(() -> body.doInTransaction(status))));
     }
 

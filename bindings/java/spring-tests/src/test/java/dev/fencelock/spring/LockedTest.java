@@ -270,6 +270,19 @@ class LockedTest {
         assertEquals(1, shop.fences());
     }
 
+    @Test
+    void aPlainLockInCodeEndsWithTheOpenTransaction() throws Exception {
+        start("postgresql");
+        shop.transactional(() -> {
+            app.bean(Locks.class).run(NAME, shop::sell);
+            assertFalse(isFree());
+            return null;
+        });
+        assertTrue(isFree());
+        assertEquals(99, shop.stock());
+        assertEquals(0, shop.fences());
+    }
+
     @Configuration(proxyBeanMethods = false)
     @EnableTransactionManagement(order = 0, proxyTargetClass = true)
     static class TransactionsFirst {}

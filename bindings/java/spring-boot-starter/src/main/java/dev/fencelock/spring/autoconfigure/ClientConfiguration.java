@@ -1,6 +1,7 @@
 package dev.fencelock.spring.autoconfigure;
 
 import dev.fencelock.Fencelock;
+import dev.fencelock.LockOptions;
 import dev.fencelock.micrometer.FencelockMetrics;
 import io.micrometer.core.instrument.MeterRegistry;
 import io.micrometer.core.instrument.binder.MeterBinder;
@@ -109,8 +110,10 @@ public class ClientConfiguration {
     static class SpringIntegration {
         @Bean
         @ConditionalOnMissingBean
-        LockRegistry fencelockRegistry(Fencelock client) {
-            return key -> client.lock(key.toString());
+        LockRegistry fencelockRegistry(Fencelock client, FencelockProperties properties) {
+            // No timeout, because Spring Integration expects lock() to wait until it has the lock.
+            LockOptions options = LockOptions.defaults().ttl(properties.getTtl());
+            return key -> client.lock(key.toString(), options);
         }
     }
 }

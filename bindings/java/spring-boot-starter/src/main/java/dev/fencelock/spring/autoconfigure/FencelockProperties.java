@@ -28,10 +28,10 @@ public class FencelockProperties {
     /** Password for the backend, which replaces the one in the URL and needs no percent-encoding. */
     private String password;
 
-    /** Longest time that a method with @Locked waits for its lock. */
+    /** Longest time that @Locked and Locks wait for a lock. */
     private Duration timeout = Duration.ofSeconds(30);
 
-    /** Time for which the backend keeps a lock after a crash. Locks are renewed meanwhile. */
+    /** Time for which the backend keeps a lock of @Locked, Locks or the LockRegistry after a crash. */
     private Duration ttl = Duration.ofSeconds(30);
 
     /** Order of the advice for @Locked. Advice with a lower order runs outside the lock. */
