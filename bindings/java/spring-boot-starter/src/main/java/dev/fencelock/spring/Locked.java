@@ -82,8 +82,9 @@ public @interface Locked {
 
     /**
      * True to make one attempt, and to skip the method if the lock is taken. A skipped call returns
-     * null or an empty {@code Optional}, so the method can't return a primitive. With {@link #minHold},
-     * each tick of a scheduled job runs on only one instance.
+     * false for a {@code boolean} or {@code Boolean}, an empty {@code Optional}, or else null, so the
+     * method can't return another primitive. With {@link #minHold}, each tick of a scheduled job runs
+     * on only one instance.
      *
      * <p>An unreachable backend is still an error. The wait at the fence has {@code
      * fencelock.timeout}, and you can't set {@link #timeout}. If the thread holds the lock, the method
@@ -141,4 +142,14 @@ public @interface Locked {
      * @return a time with a unit, such as {@code 1m}; empty = no such time
      */
     String minHold() default "";
+
+    /**
+     * Limits how long a call holds the lock, so that a method that hangs can't block the name forever.
+     * Choose a time well above your longest real work, because the method isn't interrupted: it
+     * continues with a lost lock. With a {@link #fence}, the next holder still waits for the open
+     * transaction. A call that re-enters a lock keeps the limit of the outer call.
+     *
+     * @return a time with a unit, such as {@code 5m}, of at least 100 ms; empty = no limit
+     */
+    String maxHold() default "";
 }

@@ -57,6 +57,7 @@ final class LockedCall {
     private boolean isReentry = true;
     private boolean endsWithOuter;
     private boolean hasCommitted;
+    private boolean wasSkipped;
 
     LockedCall(Locks locks, List<String> names, LockSettings settings, Warnings warnings) {
         this.locks = locks;
@@ -70,6 +71,10 @@ final class LockedCall {
         try (EndedTransaction ended = EndedTransaction.suspend()) {
             return acquire(work);
         }
+    }
+
+    boolean wasSkipped() {
+        return wasSkipped;
     }
 
     /** Takes the next hold, or runs the work if the holds have all names. */
@@ -87,6 +92,7 @@ final class LockedCall {
         try (RustLock attempt = lock.tryAcquire().orElse(null)) {
             if (attempt == null) {
                 LOG.debug("lock \"" + lock.name() + "\": taken, so the call is skipped");
+                wasSkipped = true;
                 return null;
             }
             return hold(lock, () -> {

@@ -7,7 +7,6 @@ import java.lang.reflect.Method;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
-import java.util.Optional;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ExecutionException;
@@ -58,9 +57,7 @@ final class LockedInterceptor implements MethodInterceptor {
         LockedCall call = new LockedCall(locks.get(), names, locked.settings, locked.warnings);
         Object result =
                 call.run(() -> new MethodCall(locked, names.get(0), call).proceed((ProxyMethodInvocation) invocation));
-        boolean isEmpty =
-                result == null && locked.settings.skipsIfLocked && locked.method.getReturnType() == Optional.class;
-        return isEmpty ? Optional.empty() : result;
+        return call.wasSkipped() ? locked.skippedResult : result;
     }
 
     /** Also rejects mistakes, because a call can come before the check at the end of the start. */
@@ -132,7 +129,7 @@ final class LockedInterceptor implements MethodInterceptor {
                                 + " have no fence. Their writes may be stored. Do the work on the method's"
                                 + " own thread, and return a completed future");
             }
-            throw new UnfencedException("lock \"" + name + "\": " + DeferredWork.describe(deferred.getClass()));
+            throw DeferredWork.error(name, deferred);
         }
 
         /** Outlasts an interrupt, as from a shutdown, which wouldn't stop the future's work. */

@@ -14,8 +14,10 @@ import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
+import java.util.Optional;
 import java.util.Set;
 import java.util.TreeSet;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Future;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
@@ -35,6 +37,9 @@ final class LockedMethod {
     final LockSettings settings;
     final boolean isAsync;
     final Warnings warnings;
+
+    /** The result of a call that is skipped because its lock is taken. */
+    final Object skippedResult;
 
     /** The mistakes in the annotation and in the method's signature. */
     final List<String> mistakes = new ArrayList<>();
@@ -65,6 +70,7 @@ final class LockedMethod {
         parseNames(locked.value());
         settings = parseSettings(locked);
         checkResult(type);
+        skippedResult = emptyValue(ResolvableType.forMethodReturnType(method, type));
     }
 
     /** Returns the annotation that no subtype overrides. */
@@ -137,8 +143,10 @@ final class LockedMethod {
     }
 
     private LockSettings parseSettings(Locked locked) {
-        LockOptions options = LockOptions.defaults().minHold(parseTime("minHold", locked.minHold()));
-        options = options.fair(locked.fair());
+        LockOptions options = LockOptions.defaults()
+                .minHold(parseTime("minHold", locked.minHold()))
+                .maxHold(parseTime("maxHold", locked.maxHold()))
+                .fair(locked.fair());
         if (locked.shared()) {
             options = options.shared();
         }
@@ -174,8 +182,8 @@ final class LockedMethod {
 
     private void checkResult(Class<?> type) {
         Class<?> declared = method.getReturnType();
-        if (settings.skipsIfLocked && declared.isPrimitive() && declared != void.class) {
-            mistakes.add("a skipped call has no " + declared + " to return. Return void or an Optional");
+        if (settings.skipsIfLocked && declared.isPrimitive() && declared != void.class && declared != boolean.class) {
+            mistakes.add("a skipped call has no " + declared + " to return. Return void, a boolean or an Optional");
         }
         ResolvableType result = ResolvableType.forMethodReturnType(method, type);
         if (isAsync && Future.class.isAssignableFrom(declared)) {
@@ -190,6 +198,17 @@ final class LockedMethod {
             mistakes.add("a suspend function can continue on another thread, outside the lock. Move its work to"
                     + " a function that blocks, and annotate that function");
         }
+    }
+
+    private static Object emptyValue(ResolvableType result) {
+        Class<?> type = result.toClass();
+        if (type == Future.class || type == CompletableFuture.class) {
+            return CompletableFuture.completedFuture(emptyValue(result.getGeneric()));
+        }
+        if (type == boolean.class || type == Boolean.class) {
+            return false;
+        }
+        return type == Optional.class ? Optional.empty() : null;
     }
 
     /** Returns the names and options that the client rejects. This needs no I/O. */

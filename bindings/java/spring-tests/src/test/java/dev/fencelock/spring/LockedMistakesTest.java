@@ -111,8 +111,8 @@ class LockedMistakesTest {
     }
 
     static class Options {
-        @Locked(value = "a", timeout = "soon", minHold = "5")
-        @Reports({"timeout \"soon\" isn't a time", "minHold \"5\" isn't a time"})
+        @Locked(value = "a", timeout = "soon", minHold = "5", maxHold = "60")
+        @Reports({"timeout \"soon\" isn't a time", "minHold \"5\" isn't a time", "maxHold \"60\" isn't a time"})
         public void times() {}
 
         @Locked(value = "a", timeout = "-1s", minHold = "2d")
@@ -122,6 +122,10 @@ class LockedMistakesTest {
         @Locked(value = "a", timeout = "${shop.missing}")
         @Reports("placeholder can't be resolved")
         public void timePlaceholder() {}
+
+        @Locked(value = "a", maxHold = "99ms")
+        @Reports("max_hold")
+        public void shortMaxHold() {}
 
         @Locked(value = "a", limit = 0)
         @Reports("limit is 0")
@@ -140,9 +144,9 @@ class LockedMistakesTest {
         public void sharedWithFence() {}
 
         @Locked(value = "a", skipIfLocked = true, timeout = "1s")
-        @Reports({"can't have a timeout", "no boolean to return"})
-        public boolean skip() {
-            return true;
+        @Reports({"can't have a timeout", "no int to return"})
+        public int skip() {
+            return 1;
         }
 
         @Locked("a")
@@ -150,7 +154,7 @@ class LockedMistakesTest {
         @Reports("different @Locked annotations")
         public void twice() {}
 
-        @Locked(value = "a", timeout = "0", minHold = "PT1M")
+        @Locked(value = "a", timeout = "0", minHold = "PT1M", maxHold = "${shop.longest:5m}")
         public void validTimes() {}
     }
 

@@ -8,10 +8,12 @@ import dev.fencelock.InvalidArgumentException;
 import dev.fencelock.LockLostException;
 import dev.fencelock.NamedLock;
 import dev.fencelock.RustLock;
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 
 /** Methods on a thread that loses or detaches their lock. */
@@ -24,6 +26,11 @@ class LostLockTest {
     static class Jobs {
         @Locked("job")
         public void run(Runnable body) {
+            body.run();
+        }
+
+        @Locked(value = "job", maxHold = "1s")
+        public void runBriefly(Runnable body) {
             body.run();
         }
     }
@@ -42,6 +49,18 @@ class LostLockTest {
             assertThrows(LockLostException.class, held::close);
         };
         CompletableFuture.runAsync(notice, work -> new Thread(work).start()).join();
+    }
+
+    @Test
+    @Tag("slow")
+    void g2MaxHoldFreesTheLockOfAMethodThatHangs() {
+        Runnable hang = () -> {
+            app.other().lock("job").acquire(Duration.ofSeconds(15)).close();
+            runs.add("next holder");
+        };
+        assertThrows(LockLostException.class, () -> jobs.runBriefly(hang));
+        jobs.runBriefly(() -> runs.add("next call"));
+        assertThat(runs).containsExactly("next holder", "next call");
     }
 
     @Test

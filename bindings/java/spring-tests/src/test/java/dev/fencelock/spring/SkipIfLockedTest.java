@@ -13,6 +13,7 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.Callable;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicInteger;
 import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.BeforeAll;
@@ -25,6 +26,7 @@ import org.springframework.boot.logging.LogLevel;
 import org.springframework.boot.logging.LoggingSystem;
 import org.springframework.boot.test.system.CapturedOutput;
 import org.springframework.boot.test.system.OutputCaptureExtension;
+import org.springframework.scheduling.annotation.Async;
 import org.springframework.scheduling.annotation.EnableScheduling;
 import org.springframework.scheduling.annotation.Scheduled;
 import org.springframework.scheduling.config.ScheduledTaskHolder;
@@ -49,6 +51,22 @@ class SkipIfLockedTest {
         @Locked(value = Race.NAME, skipIfLocked = true)
         public Optional<String> optional() {
             return Optional.of("ran");
+        }
+
+        @Locked(value = Race.NAME, skipIfLocked = true)
+        public boolean primitive() {
+            return true;
+        }
+
+        @Locked(value = Race.NAME, skipIfLocked = true)
+        public Boolean boxed(Boolean result) {
+            return result;
+        }
+
+        @Async
+        @Locked(value = Race.NAME, skipIfLocked = true)
+        public CompletableFuture<Boolean> async() {
+            return CompletableFuture.completedFuture(true);
         }
 
         @Locked(value = Race.NAME, timeout = "0s", fence = true)
@@ -92,6 +110,19 @@ class SkipIfLockedTest {
         assertThat(output).doesNotContain(Race.NAME);
         assertThat(jobs.run(() -> "ran")).isEqualTo("ran");
         assertThat(jobs.optional()).contains("ran");
+    }
+
+    @Test
+    void aSkippedBooleanIsFalse() {
+        try (RustLock taken = app.other().acquire(Race.NAME)) {
+            assertThat(jobs.primitive()).isFalse();
+            assertThat(jobs.boxed(true)).isFalse();
+            assertThat(jobs.async().join()).isFalse();
+        }
+        assertThat(jobs.primitive()).isTrue();
+        assertThat(jobs.boxed(true)).isTrue();
+        assertThat(jobs.boxed(null)).isNull();
+        assertThat(jobs.async().join()).isTrue();
     }
 
     @Test
