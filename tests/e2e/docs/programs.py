@@ -103,7 +103,7 @@ def java(code: str, folder: Path) -> str:
     lines += ["public static void main(String[] arguments) throws Exception {", body, "}", "}"]
     program.write_text("\n".join(lines))
     path = f"{JAR}:{folder}"
-    if "org.h2" in code or "org.springframework" in code:
+    if "org.h2" in code:
         path += ":" + (ROOT / "target" / "interop" / "classpath").read_text()
     run(folder, "javac", "-proc:none", "-cp", path, "-d", folder, "Stubs.java", program)
     return run(folder, "java", "-cp", path, "Page")

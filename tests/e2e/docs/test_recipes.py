@@ -72,19 +72,3 @@ assert done[1:] == ["carts"]
 """
     own = "done = []\nsend_parcel = done.append\ndelete_old_carts = lambda: done.append('carts')"
     run(JOBS, ["Celery", "APScheduler"], own, calls, tmp_path)
-
-
-def test_a_scheduled_method_runs_once_for_two_ticks(tmp_path: Path) -> None:
-    program = f"""
-import dev.fencelock.*;
-import java.time.Duration;
-import org.springframework.scheduling.annotation.Scheduled;
-Fencelock client = Fencelock.connect("memory:");
-class Jobs {{
-    void deleteOldCarts() {{ System.out.println("deleted"); }}
-    {pages.code(JOBS, "java")}
-}}
-new Jobs().cleanUp();
-new Jobs().cleanUp();
-"""
-    assert programs.run_page("java", program, tmp_path).count("deleted") == 1

@@ -31,6 +31,7 @@ import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.springframework.core.io.DefaultResourceLoader;
+import org.springframework.scheduling.annotation.Scheduled;
 import reactor.core.Disposable;
 import reactor.core.publisher.Flux;
 import reactor.core.publisher.Hooks;
@@ -142,23 +143,38 @@ class DocsTest {
         }
     }
 
-    @Test
-    @Tag("slow")
-    void theScheduledJobKeepsItsLockThroughAShutdown() throws Exception {
+    /** Compiles the recipe for a scheduled job, whose static field {@code work} does the work. */
+    private Class<?> scheduledJob(String cron) throws Exception {
         String around = String.join(
                 "\n",
-                "import dev.fencelock.*;",
-                "import java.time.Duration;",
+                "import dev.fencelock.spring.Locked;",
                 "import org.springframework.scheduling.annotation.*;",
                 "@EnableScheduling",
                 "public class Orders {",
-                "    @org.springframework.beans.factory.annotation.Autowired Fencelock client;",
                 "    public static Runnable work;",
                 "    void deleteOldCarts() { work.run(); }",
                 "    %s",
                 "}");
-        String job = Release.replace(block(read("../../../core/docs/jobs.md")), "0 0 3 * * *", "* * * * * *");
-        Class<?> jobs = load(String.format(around, job));
+        String job = Release.replace(block(read("../../../core/docs/jobs.md")), "0 0 3 * * *", cron);
+        return load(String.format(around, job));
+    }
+
+    @Test
+    void theScheduledJobRunsOnceForTwoTicks() throws Exception {
+        Class<?> jobs = scheduledJob(Scheduled.CRON_DISABLED);
+        AtomicInteger runs = new AtomicInteger();
+        jobs.getField("work").set(null, (Runnable) runs::incrementAndGet);
+        try (App app = appWith(jobs, new App()).start()) {
+            jobs.getMethod("cleanUp").invoke(app.bean(jobs));
+            jobs.getMethod("cleanUp").invoke(app.bean(jobs));
+        }
+        assertEquals(1, runs.get());
+    }
+
+    @Test
+    @Tag("slow")
+    void theScheduledJobKeepsItsLockThroughAShutdown() throws Exception {
+        Class<?> jobs = scheduledJob("* * * * * *");
         CompletableFuture<Void> started = new CompletableFuture<>();
         CompletableFuture<Void> mayEnd = new CompletableFuture<>();
         jobs.getField("work").set(null, (Runnable) () -> {
