@@ -110,6 +110,17 @@ test('g1 redlock on several servers shares its key', { skip: SLOW, timeout: 60_0
   assert.equal(await lost(t, {}, old, page), 0)
 })
 
+test('g2 a missed release ends, as it did with redlock', { skip: SLOW }, async (t) => {
+  const page = NEW.replace('redis://127.0.0.1:6379', serverUrl('redis'))
+    .replace('product/123', randomUUID())
+    .replace('maxHold: 60_000', 'maxHold: 500')
+  const missRelease = `
+globalThis.forgotten = await lock.acquire()
+await lock.using(() => console.log('acquired'), { timeout: 5000 })
+`
+  assert.equal(await new Program(t, page + missRelease).line(), 'acquired')
+})
+
 test('a semaphore of redis-semaphore is a conflict', { skip: SLOW }, async (t) => {
   const url = serverUrl('redis')
   const redis = new Redis(url)

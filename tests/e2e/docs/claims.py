@@ -51,7 +51,13 @@ CLAIMS = [
             ("jobs.md", "Leader election", "test_jobs.py"),
         ]
     ),
-    Claim("core/docs/jobs.md", ["java"], "tests/e2e/docs/test_recipes.py", "jobs.md"),
+    Claim(
+        "core/docs/jobs.md",
+        ["java"],
+        "bindings/java/spring-tests/src/test/java/dev/fencelock/spring/DocsTest.java",
+        "jobs.md",
+        "Spring's *",
+    ),
     Claim("core/README.md", ["rust"], "core/src/lib.rs", "README.md"),
     Claim("bindings/cli/README.md", ["sh"], "bindings/cli/tests/cli/readme.rs", "Usage", "Usage"),
     Claim(
@@ -100,6 +106,13 @@ CLAIMS = [
         ["java"],
         "bindings/java/spring-tests/src/test/java/dev/fencelock/spring/Release.java",
         "hand-written.md",
+    ),
+    Claim(
+        "core/docs/migrate/README.md",
+        ["java"],
+        "bindings/java/spring-tests/src/test/java/dev/fencelock/spring/Lock4jTest.java",
+        "From lock4j",
+        "From lock4j",
     ),
     Claim(
         "core/docs/migrate/README.md", ["java"], "tests/e2e/interop/test_java_pages.py", "migrate"

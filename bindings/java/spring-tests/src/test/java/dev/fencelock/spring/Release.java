@@ -40,6 +40,7 @@ final class Release implements AutoCloseable {
                     "org.bson.Document",
                     "org.springframework.beans.factory.annotation.*",
                     "org.springframework.context.annotation.*",
+                    "org.springframework.core.annotation.Order",
                     "org.springframework.data.mongodb.*",
                     "org.springframework.data.mongodb.core.*",
                     "org.springframework.data.mongodb.core.query.*",
@@ -88,13 +89,18 @@ final class Release implements AutoCloseable {
 
     /** Returns the text below a heading, in the page's part about a backend. */
     static String section(String backend, String heading) throws IOException {
-        byte[] page = Files.readAllBytes(Paths.get("../../../core/docs/migrate/hand-written.md"));
+        return section("hand-written.md", backend, heading);
+    }
+
+    /** Returns the text below a heading, in one part of a page on migration. */
+    static String section(String file, String title, String heading) throws IOException {
+        byte[] page = Files.readAllBytes(Paths.get("../../../core/docs/migrate", file));
         return Stream.of(new String(page, UTF_8).split("\n## "))
-                .filter(part -> part.startsWith(backend))
+                .filter(part -> part.startsWith(title))
                 .flatMap(part -> Stream.of(part.split("\n### ")))
                 .filter(section -> section.startsWith(heading))
                 .findFirst()
-                .orElseThrow(() -> new AssertionError(backend + " has no heading " + heading));
+                .orElseThrow(() -> new AssertionError(title + " has no heading " + heading));
     }
 
     /** Replaces a part, which the text must have. */

@@ -1,0 +1,153 @@
+package dev.fencelock.spring;
+
+import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+
+import com.baomidou.lock.LockInfo;
+import com.baomidou.lock.LockTemplate;
+import com.baomidou.lock.annotation.Lock4j;
+import com.baomidou.lock.exception.LockFailureException;
+import dev.fencelock.LockInfo.State;
+import dev.fencelock.RustLock;
+import dev.fencelock.UnavailableException;
+import java.io.IOException;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.UUID;
+import java.util.concurrent.Callable;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.atomic.AtomicInteger;
+import org.junit.jupiter.api.AfterAll;
+import org.junit.jupiter.api.BeforeAll;
+import org.junit.jupiter.api.Tag;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+
+/** Runs the migration guide's executor in the real lock4j, next to lock4j's own executor for Redis. */
+@Tag("slow")
+class Lock4jTest {
+    private static Release release;
+    private static App before, after;
+
+    private final String id = UUID.randomUUID().toString();
+    private final String key = "lock4j:job#" + id;
+    private final Jobs oldJobs = before.bean(Jobs.class);
+    private final Jobs newJobs = after.bean(Jobs.class);
+
+    static class Jobs {
+        @Lock4j(name = "job", keys = "#id", acquireTimeout = 20_000)
+        public <T> T run(String id, Callable<T> body) throws Exception {
+            return body.call();
+        }
+
+        @Lock4j(name = "job", keys = "#id", acquireTimeout = 0, expire = 3000, autoRelease = false)
+        public void submit(String id) {}
+
+        @Lock4j(name = "job", keys = "#id")
+        @Locked("job/#{#id}")
+        public void underBothLocks(String id) {}
+    }
+
+    @BeforeAll
+    static void start(@TempDir Path folder) throws IOException {
+        String page = Release.section("README.md", "From lock4j", "From lock4j");
+        release = new Release(folder, Release.replace(page, "redis://127.0.0.1/", Database.serverUrl("redis")));
+        before = app().start();
+        after = release.start(app());
+    }
+
+    private static App app() {
+        return new App()
+                .with(App.REDIS, "Lock", "RedisTemplateLock")
+                .beans(Jobs.class)
+                .set((App.BOOT == 2 ? "spring.redis.url=" : "spring.data.redis.url=") + Database.serverUrl("redis"));
+    }
+
+    @AfterAll
+    static void stop() throws IOException {
+        before.close();
+        release.close();
+    }
+
+    private State state() {
+        return after.other().inspect(key).state();
+    }
+
+    @Test
+    void g1OldAndNewInstancesLoseNoUpdate() {
+        AtomicInteger counter = new AtomicInteger();
+        Callable<Integer> increment = () -> {
+            int read = counter.get();
+            Thread.sleep(10);
+            return counter.getAndSet(read + 1);
+        };
+        List<CompletableFuture<Throwable>> calls = new ArrayList<>();
+        for (int i = 0; i < 20; i++) {
+            calls.add(Race.spawn(() -> oldJobs.run(id, increment)));
+            calls.add(Race.spawn(() -> newJobs.run(id, increment)));
+        }
+        assertThat(calls).map(CompletableFuture::join).containsOnlyNulls();
+        assertThat(counter).hasValue(40);
+    }
+
+    @Test
+    void theRecipeReplacesTheOldExecutorOnTheSameKey() throws Exception {
+        assertThat(oldJobs.run(id, this::state)).isEqualTo(State.FOREIGN);
+        assertThat(newJobs.run(id, this::state)).isEqualTo(State.HELD);
+        oldJobs.run(id, () -> assertThrows(LockFailureException.class, () -> newJobs.submit(id)));
+        newJobs.run(id, () -> assertThrows(LockFailureException.class, () -> oldJobs.submit(id)));
+        assertThat(state()).isEqualTo(State.FREE);
+    }
+
+    @Test
+    void g2WithoutAReleaseTheLockExcludesItsOwnThreadUntilItExpires() throws Exception {
+        newJobs.submit(id);
+        assertThrows(LockFailureException.class, () -> newJobs.submit(id));
+        assertThat(newJobs.run(id, () -> "ran")).isEqualTo("ran");
+    }
+
+    @Test
+    void g2TheDefaultExpiryEndsALockOfTheTemplateButNotOfAnAnnotation() throws Exception {
+        App app = release.start(app(), "lock4j.expire=2000");
+        LockTemplate template = app.bean(LockTemplate.class);
+        app.bean(Jobs.class).run(id, () -> {
+            LockInfo expiring = template.lock(id);
+            app.other().lock(id).acquire(Duration.ofSeconds(20)).close();
+            assertThat(template.releaseLock(expiring)).isFalse();
+            return assertThat(state()).isEqualTo(State.HELD);
+        });
+    }
+
+    @Test
+    void g13AShutdownLeavesARunningMethodItsLock() throws Exception {
+        App app = release.start(app());
+        app.bean(Jobs.class).run(id, () -> {
+            app.context().close();
+            assertThat(state()).isEqualTo(State.HELD);
+            Thread.currentThread().interrupt();
+            return null;
+        });
+        assertThat(Thread.interrupted()).isTrue();
+        assertThat(state()).isEqualTo(State.FREE);
+    }
+
+    @Test
+    void anOutageIsNotATakenLock() {
+        App app = release.start(app(), "fencelock.url=redis://127.0.0.1:1/?fl.connect_timeout_ms=200");
+        assertThatThrownBy(() -> app.bean(Jobs.class).submit(id)).hasCauseInstanceOf(UnavailableException.class);
+    }
+
+    @Test
+    void withBothAnnotationsLock4jLocksFirst() {
+        CompletableFuture<Throwable> call;
+        try (RustLock taken = before.other().acquire("job/" + id)) {
+            call = Race.spawn(() -> oldJobs.underBothLocks(id));
+            Race.await("lock4j's lock", () -> state() == State.FOREIGN);
+            assertThat(call).isNotDone();
+        }
+        assertThat(call.join()).isNull();
+    }
+}
