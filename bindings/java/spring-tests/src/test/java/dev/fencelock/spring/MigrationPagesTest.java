@@ -5,6 +5,7 @@ import static dev.fencelock.spring.Release.section;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertNull;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.mongodb.client.MongoClient;
 import com.mongodb.client.MongoClients;
@@ -28,6 +29,8 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.CyclicBarrier;
 import java.util.function.Supplier;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
 import javax.sql.DataSource;
 import org.I0Itec.zkclient.ZkClient;
 import org.bson.Document;
@@ -58,6 +61,9 @@ class MigrationPagesTest {
     private static final int THREADS = 20;
     private static final int CALLS = 2 * THREADS;
     private static final int STOCK = 30;
+
+    /** Tells a buyer who found no stock from one who found the lock taken. */
+    private static final ThreadLocal<Boolean> HAS_READ = new ThreadLocal<>();
 
     @TempDir
     static Path folder;
@@ -90,6 +96,7 @@ class MigrationPagesTest {
     }
 
     private static <T> T pauseAfter(T read) {
+        HAS_READ.set(true);
         Race.pause();
         return read;
     }
@@ -99,6 +106,17 @@ class MigrationPagesTest {
         Object service = app.context().getBean(bean);
         Method method = BeanUtils.findMethodWithMinimalParameters(service.getClass(), name);
         return ReflectionUtils.invokeMethod(method, service, arguments);
+    }
+
+    /** Returns the annotations that the page's second step gives the service. */
+    private static String fenceAnnotations(String backend) throws IOException {
+        Matcher annotations = Pattern.compile("`(@Locked\\(.*?)`").matcher(section(backend, "Add the fence"));
+        assertTrue(annotations.find());
+        return annotations.group(1);
+    }
+
+    private static String withFence(String backend, String code) throws IOException {
+        return code.replaceFirst("@Locked\\(.*", fenceAnnotations(backend)) + section(backend, "Add the fence");
     }
 
     /** Has the state that the tests of one page share. */
@@ -135,14 +153,33 @@ class MigrationPagesTest {
                 App app = index % 2 == 0 ? one : other;
                 Executable calls = () -> {
                     start.await();
-                    results.add(serve(app));
-                    results.add(serve(app));
+                    results.add(serveWithRetries(app));
+                    results.add(serveWithRetries(app));
                 };
                 threads.add(Race.spawn(calls));
             }
             Race.await("all threads", () -> threads.stream().allMatch(CompletableFuture::isDone));
             threads.forEach(thread -> assertNull(thread.join()));
             return results;
+        }
+
+        /** Calls again for as long as the lock is taken. */
+        private Object serveWithRetries(App app) throws InterruptedException {
+            HAS_READ.set(false);
+            Object result = serve(app);
+            while (!HAS_READ.get()) {
+                assertEquals(false, result);
+                Thread.sleep(50);
+                result = serve(app);
+            }
+            return result;
+        }
+
+        /** Asserts that a buyer gets false while the holder is still in its sale. */
+        void assertTriesOnce(App holder, App buyer) {
+            List<Object> results = new CopyOnWriteArrayList<>();
+            Race race = Race.whileHeld(into(results, holder), into(results, buyer));
+            assertEquals(Arrays.asList(false, true), results, race.toString());
         }
 
         /** Returns a call that adds its result to the list. */
@@ -169,12 +206,13 @@ class MigrationPagesTest {
     class OnRedis extends Page {
         private Database database;
         private App old1, old2, new1, new2;
+        private String newCode;
         private StringRedisTemplate redis;
 
         @BeforeAll
         void start() throws IOException {
             database = closeLater(new Database("postgresql"));
-            database.run("DROP TABLE fencelock_fence"); // the page's settings create it
+            database.run("DROP TABLE fencelock_fence"); // the plain lock needs no table
             String url = Database.serverUrl("redis");
 
             String code = replace(section("Redis", "Before"), "lock:product", id + ":product");
@@ -185,7 +223,8 @@ class MigrationPagesTest {
             redis = old1.bean(StringRedisTemplate.class);
 
             code = replace(section("Redis", "After"), "prefix=lock:", "prefix=" + id + ":");
-            Release after = release(replace(code, "redis://127.0.0.1/", url));
+            newCode = replace(code, "redis://127.0.0.1/", url);
+            Release after = release(newCode);
             new1 = after.start(app());
             new2 = after.start(app());
         }
@@ -199,36 +238,51 @@ class MigrationPagesTest {
             return call(app, "flashSale", "buy", 1L);
         }
 
+        private void setStock(int stock) {
+            database.run("UPDATE product SET stock = " + stock);
+        }
+
         @Test
         void g1OldAndNewInstancesSellEachUnitOnce() {
             for (App[] pair : new App[][] {{old1, old2}, {old1, new1}, {new1, new2}}) {
-                database.reset(STOCK);
+                setStock(STOCK);
                 assertEquals(STOCK, Collections.frequency(contend(pair[0], pair[1]), true));
                 assertEquals(0, database.stock());
             }
         }
 
         @Test
+        void aBuyerWhoMeetsTheKeyGetsFalse() {
+            setStock(STOCK);
+            for (App[] pair : new App[][] {{old1, old2}, {old1, new1}, {new1, old1}, {new1, new2}, {new1, new1}}) {
+                assertTriesOnce(pair[0], pair[1]);
+            }
+        }
+
+        @Test
         void theOldLockIsRenewed() {
             String key = id + ":renewed";
-            Supplier<Object> work = () -> {
+            Supplier<Boolean> work = () -> {
                 redis.persist(key);
                 Race.await("a renewal", () -> redis.getExpire(key) > 0);
-                return null;
+                return true;
             };
-            call(old1, "redisLock", "locked", key, work);
+            assertEquals(true, call(old1, "redisLock", "tryLocked", key, work));
         }
 
         @Test
         void withSetIfAbsentAPauseSellsTheLastUnitTwice() {
-            database.reset(1);
+            setStock(1);
             assertBothGet(true, old1, old2, () -> redis.delete(id + ":product/1"));
         }
 
         @Test
-        void g11WithAnSqlTransactionAPauseSellsTheLastUnitOnce() {
+        void g11WithAnSqlTransactionAPauseSellsTheLastUnitOnce() throws IOException {
+            Release fenced = release(withFence("Redis", newCode));
+            App paused = fenced.start(app(), "fencelock.jdbc.initialize-schema=always");
+            App next = fenced.start(app());
             List<Object> results = new CopyOnWriteArrayList<>();
-            Race race = Race.run(new1, database, into(results, new1), into(results, new2));
+            Race race = Race.run(paused, database, into(results, paused), into(results, next));
             assertEquals(new HashSet<>(Arrays.asList(true, false)), new HashSet<>(results), race.toString());
             assertEquals(0, database.stock());
         }
@@ -240,14 +294,14 @@ class MigrationPagesTest {
 
         private final String url = Database.serverUrl("mongodb");
         private MongoDatabase shop;
-        private Release after;
+        private String newCode;
         private App old1, old2, both, new1, new2;
 
         @BeforeAll
         void start() throws IOException {
             shop = createShop(url);
             String oldCode = section("MongoDB", "Before");
-            String newCode = replace(section("MongoDB", "After"), PAGE_URL, ownLocks(url));
+            newCode = replace(section("MongoDB", "After"), PAGE_URL, ownLocks(url));
 
             // The old lock isn't renewed, so it could expire on a busy machine.
             oldCode = replace(oldCode, "10_000", "600_000");
@@ -256,7 +310,7 @@ class MigrationPagesTest {
             old2 = before.start(app(url));
             both = release(section("MongoDB", "Roll it out") + newCode + oldCode)
                     .start(app(url));
-            after = release(newCode);
+            Release after = release(newCode);
             new1 = after.start(app(url));
             new2 = after.start(app(url));
         }
@@ -313,6 +367,14 @@ class MigrationPagesTest {
         }
 
         @Test
+        void aBuyerWhoMeetsTheDocumentGetsFalse() {
+            setStock(shop, STOCK);
+            for (App[] pair : new App[][] {{old1, both}, {both, old1}, {both, new1}, {new1, both}, {new1, new2}}) {
+                assertTriesOnce(pair[0], pair[1]);
+            }
+        }
+
+        @Test
         void withTheCounterAPauseSellsTheLastUnitTwice() {
             setStock(shop, 1);
             Runnable expire = () -> shop.getCollection("locks").updateOne(new Document(), Updates.set("expire", 0));
@@ -321,14 +383,16 @@ class MigrationPagesTest {
 
         /** MongoDB has no list of waiting transactions, so the pause lasts until the next buyer gives up. */
         @Test
-        void g11WithAMongoTransactionAPauseSellsTheLastUnitOnce() {
+        void g11WithAMongoTransactionAPauseSellsTheLastUnitOnce() throws IOException {
             setStock(shop, 1);
-            App impatient = after.start(app(url), "fencelock.timeout=1s");
+            Release fenced = release(withFence("MongoDB", newCode));
+            App paused = fenced.start(app(url));
+            App impatient = fenced.start(app(url), "fencelock.timeout=1s");
             List<Object> results = new CopyOnWriteArrayList<>();
-            Race race = Race.run(new1, () -> false, into(results, new1), into(results, impatient));
+            Race race = Race.run(paused, () -> false, into(results, paused), into(results, impatient));
             assertInstanceOf(LockTimeoutException.class, race.b);
             assertEquals(Collections.singletonList(true), results, race.toString());
-            assertEquals(false, serve(new2));
+            assertEquals(0, stock(shop));
         }
 
         @Test
@@ -336,9 +400,6 @@ class MigrationPagesTest {
             String server = Database.serverUrl("mongodb_standalone");
             MongoDatabase database = createShop(server);
             String code = replace(section("MongoDB", "After"), PAGE_URL, ownLocks(server));
-            code = replace(code, "@Bean", "");
-            code = replace(code, "@Transactional", "");
-            code = replace(code, ", fence = true", "");
             Release unfenced = release(code);
             assertSellsEachUnitOnce(database, unfenced.start(app(server)), unfenced.start(app(server)));
         }
@@ -419,8 +480,8 @@ class MigrationPagesTest {
         void g11WithTheAnnotationAPauseGivesOutDistinctCodes() throws IOException {
             String code = section("ZooKeeper", "ZooKeeper") + own("After");
             code = replace(replace(code, "orderLock.lock();", ""), "orderLock.unlock();", "");
-            String annotations = "@dev.fencelock.spring.Locked(value = \"order-code\", fence = true) @Transactional ";
-            Release fenced = release(replace(code, "public String next", annotations + "public String next"));
+            String annotations = replace(fenceAnnotations("ZooKeeper"), "@Locked", "@dev.fencelock.spring.Locked");
+            Release fenced = release(replace(code, "public String next", annotations + " public String next"));
             App paused = fenced.start(app());
             App next = fenced.start(app());
             List<Object> results = new CopyOnWriteArrayList<>();

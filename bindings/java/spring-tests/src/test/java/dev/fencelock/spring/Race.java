@@ -38,6 +38,17 @@ final class Race {
         }
     }
 
+    /** Runs B on another thread while A pauses and keeps its lock. */
+    static Race whileHeld(Executable a, Executable b) {
+        AtomicReference<Throwable> second = new AtomicReference<>();
+        AT_PAUSE.set(() -> second.set(spawn(b).join()));
+        try {
+            return new Race(errorOf(a), second.get());
+        } finally {
+            AT_PAUSE.set(null);
+        }
+    }
+
     /** Runs a race for the last unit. */
     static Race run(App app, Database database, Executable a, Executable b) {
         database.reset(1);
