@@ -18,8 +18,12 @@ import javax.sql.DataSource;
  * }
  * }</pre>
  *
- * <p>Any thread may close it. A lock can't stop your code between a check and the next write: pass
- * {@link #token} along with the write.
+ * <p>Any thread may close the lock, but until then the thread that acquired it can re-enter, even for
+ * its next request. To pass a lock to a worker or a coroutine, use {@link NamedLock#tryAcquireAsync()}
+ * or {@link NamedLock#acquireAsync()}, whose locks belong to no thread.
+ *
+ * <p>A lock can't stop your code between a check and the next write: pass {@link #token} along with
+ * the write.
  *
  * <p>The garbage collector never releases a lock, because your work may still run. A warning names
  * a lock that your program no longer refers to. The lock stays held until its {@code maxHold} has
