@@ -1,11 +1,12 @@
 //! The state of a held lease, shared by its holder, the watchdog and the backend's notifications.
 
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::{Mutex, Notify};
 
+use super::confirmations::Confirmations;
 use super::counters::{Counters, LossReason};
 use super::local_queues::QueueEntry;
 use crate::options::LockOptions;
@@ -46,6 +47,8 @@ pub(crate) struct HeldLease {
     pub(crate) fencing_token: Token,
     /// The right to pass the grant on within a cohort. A fair lease has no mutex.
     cohort_entry: Option<std::sync::Mutex<Option<QueueEntry>>>,
+    /// Shared by all leases of a cohort, from its first handover on.
+    pub(super) confirmations: OnceLock<Arc<Confirmations>>,
     /// True if the backend has revoked the grant, even after this lease's release.
     is_revoked: AtomicBool,
     /// The timeout of one request for this lease.
@@ -99,6 +102,7 @@ impl HeldLease {
             token: grant.token,
             fencing_token: grant.token,
             cohort_entry: None,
+            confirmations: OnceLock::new(),
             is_revoked: AtomicBool::new(false),
             request_timeout,
             auto_renew: options.renew,
@@ -155,7 +159,7 @@ impl HeldLease {
         self.grant_deadline().min(self.max_hold_expiry)
     }
 
-    fn grant_deadline(&self) -> Instant {
+    pub(super) fn grant_deadline(&self) -> Instant {
         Instant::from_nanos(self.deadline.load(Ordering::Acquire))
     }
 
@@ -196,7 +200,7 @@ impl HeldLease {
         let deadline = self.grant_deadline();
         let grant = Grant { token: self.token, sent: now, deadline };
         let waiter = self.waiter.clone();
-        HeldLease::new(
+        let lease = HeldLease::new(
             waiter,
             grant,
             options,
@@ -204,7 +208,8 @@ impl HeldLease {
             self.needs_tombstone,
             now,
             counters,
-        )
+        );
+        HeldLease { confirmations: self.confirmations.clone(), ..lease }
     }
 
     /// Returns true if the deadline hasn't reached the `max_hold` limit yet.

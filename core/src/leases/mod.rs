@@ -7,6 +7,7 @@ mod attempts;
 pub(crate) mod client_handle;
 pub(crate) mod client_inner;
 pub(crate) mod close;
+mod confirmations;
 mod counters;
 pub(crate) mod guard;
 pub(crate) mod held_lease;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::client_inner::{ClientInner, ClientRef};
 use super::held_lease::HeldLease;
-use super::release::Withdrawal;
+use super::release::release_each;
 
 /// Owns a grant between a release and the successor's claim. Dropping it releases the grant on the
 /// backend, in the background.
@@ -32,13 +32,7 @@ impl Drop for Offer {
         if self.is_accepted || self.client.is_forked() {
             return;
         }
-        let withdrawal = Withdrawal {
-            waiter: self.previous.waiter.clone(),
-            in_flight: None,
-            tombstone: self.previous.needs_tombstone,
-            request_timeout: self.previous.request_timeout,
-            entries: [None, None],
-        };
-        withdrawal.run_in_background(&self.client);
+        self.client.registry.unregister(self.previous.waiter.owner);
+        release_each(&self.client, std::slice::from_ref(&self.previous));
     }
 }

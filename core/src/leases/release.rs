@@ -28,8 +28,8 @@ pub(crate) const WITHDRAWAL_TIMEOUT: Duration = Duration::from_millis(35);
 /// The maximum time for which a withdrawal keeps the next local waiter from the backend. Without
 /// this wait, a crowd that leaves would send two requests for each of its waiters.
 pub(super) const MAX_LEAVING_TIME: Duration = Duration::from_millis(250);
-/// The time for which a closed client awaits a waiter's pending reply. The process may be about to
-/// exit, so its withdrawal must go out even if the server is slow.
+/// The time for which a closed client awaits a pending reply. The process may be about to exit, so
+/// its withdrawals and releases must go out even if the server is slow.
 const REPLY_TIMEOUT_AFTER_CLOSE: Duration = Duration::from_millis(100);
 /// The number of leases that a closing client releases in one request. Fewer go one by one.
 const BATCH_SIZES: RangeInclusive<usize> = 4..=500;
@@ -76,7 +76,10 @@ pub(super) fn release_lost_leases(client: &Arc<ClientInner>) {
     }
     let now = Instant::now();
     let (plain, others): (Vec<_>, Vec<_>) = leases.into_iter().partition(|held| {
-        held.waiter.limit == 1 && !held.needs_tombstone && held.remaining_cooldown(now).is_zero()
+        held.waiter.limit == 1
+            && !held.needs_tombstone
+            && held.confirmations.get().is_none()
+            && held.remaining_cooldown(now).is_zero()
     });
     release_each(client, &others);
     for batch in plain.chunks(*BATCH_SIZES.end()) {
@@ -98,26 +101,35 @@ async fn release_batch(client: ClientRef, batch: Vec<Arc<HeldLease>>) -> Result<
     Ok(ReleaseReply::Released)
 }
 
-fn release_each(client: &Arc<ClientInner>, leases: &[Arc<HeldLease>]) {
+/// Releases the grants of these leases in the background.
+pub(super) fn release_each(client: &Arc<ClientInner>, leases: &[Arc<HeldLease>]) {
     for held in leases {
         let (owner, held) = (ClientRef::new(client.clone()), held.clone());
-        client.spawn_cleanup(async move { send_release(&owner, &held).await });
+        client.spawn_cleanup(async move { release_grant(&owner, &held).await });
     }
 }
 
 /// Changes a held lease to [`LeaseState::Releasing`] and returns its previous state.
 ///
-/// Returns [`LeaseState::Released`] if the lease's cohort takes the grant, which needs no request.
+/// Passes the grant on if a caller of the lease's cohort waits for it.
 fn begin_release(client: &Arc<ClientInner>, held: &Arc<HeldLease>) -> LeaseState {
-    // A concurrent release waits here. If it saw `Releasing`, it would release the successor's grant.
+    // A concurrent release waits here. It would otherwise release the successor's grant.
     let mut cohort_entry = held.lock_cohort_entry();
     let state = held.begin_release();
+    let mut to_start = None;
+    let offer = || {
+        let confirmations = held.confirmations.get_or_init(Arc::default);
+        to_start = confirmations.add(held.fencing_token).then_some(confirmations);
+        Offer::new(client, held)
+    };
     if let Some(entry) = cohort_entry.as_mut().and_then(|entry| entry.take())
         && state == LeaseState::Held
-        && entry.pass_on(|| Offer::new(client, held))
+        && entry.pass_on(offer)
     {
-        held.finish_release(ReleaseReply::Released);
-        return LeaseState::Released;
+        if let Some(confirmations) = to_start {
+            confirmations.start(client, held);
+        }
+        return state;
     }
     // Keep a lost lease in the registry, so that the watchdog logs it and cleans it up. After
     // a release, the owner id may belong to a successor.
@@ -140,25 +152,41 @@ fn release_with_retries(
             LeaseState::Lost => return Ok(ReleaseReply::Lost),
             LeaseState::Held | LeaseState::Releasing => {}
         }
-        let reply = send_release(&client, &held).await?;
+        let reply = match held.confirmations.get() {
+            Some(confirmations) if confirmations.has_passed(held.fencing_token) => {
+                confirmations.outcome(held.fencing_token).await?
+            }
+            _ => release_grant(&client, &held).await?,
+        };
         held.finish_release(reply);
         Ok(reply)
     }
 }
 
+/// Releases a lease's grant on the backend, without overtaking the confirmations of its cohort.
+async fn release_grant(client: &ClientInner, held: &HeldLease) -> Result<ReleaseReply> {
+    match held.confirmations.get() {
+        Some(confirmations) if confirmations.delegate_release() => {
+            confirmations.outcome(held.fencing_token).await
+        }
+        _ => send_release(client, held).await,
+    }
+}
+
 /// Sends release requests until the backend replies or the deadline passes.
-async fn send_release(client: &ClientInner, held: &HeldLease) -> Result<ReleaseReply> {
-    // The attempts continue past the deadline for one request timeout. Without a reply, the
-    // caller can't tell if the lease was still held.
-    let settings = &client.settings;
-    let until = held.deadline().max(Instant::now()).plus(settings.request_timeout);
-    let retry = Retry { timeout: held.request_timeout, settings, until, lease: Some(held) };
+pub(super) async fn send_release(client: &ClientInner, held: &HeldLease) -> Result<ReleaseReply> {
     let HeldLease { ref waiter, token, needs_tombstone, .. } = *held;
     let send = || match held.remaining_cooldown(Instant::now()) {
         Duration::ZERO => client.backend.release(waiter, Some(token), needs_tombstone),
         left => client.backend.release_with_cooldown(waiter, token, needs_tombstone, left),
     };
-    retry.run(send).await.map_err(|e| e.for_lock(&waiter.name))
+    Retry::for_release(held, &client.settings).run(send).await.map_err(|e| e.for_lock(&waiter.name))
+}
+
+/// Completes when a closed client must stop waiting for a reply that holds up a release.
+pub(super) async fn closed_for_a_while(client: &ClientInner) {
+    client.closing.cancelled().await;
+    clock::sleep(REPLY_TIMEOUT_AFTER_CLOSE).await;
 }
 
 /// A request to remove a cancelled or timed-out waiter from the backend.
@@ -194,10 +222,6 @@ impl Withdrawal {
         let client = ClientRef::new(client.clone());
         let Withdrawal { waiter, in_flight, tombstone, request_timeout: timeout, entries } = self;
         let withdraw = async move {
-            let hurry = async {
-                client.closing.cancelled().await;
-                clock::sleep(REPLY_TIMEOUT_AFTER_CLOSE).await;
-            };
             // `reply` outlives this wait, because dropping a request makes Redis reconnect first.
             let mut reply = pin!(async {
                 let Some(in_flight) = in_flight else { return true };
@@ -206,7 +230,7 @@ impl Withdrawal {
             let has_reply = tokio::select! {
                 biased;
                 has_reply = &mut reply => has_reply,
-                () = hurry => false,
+                () = closed_for_a_while(&client) => false,
             };
             let tombstone = tombstone || !has_reply;
             // An unanswered request may have taken the lock, which would then stay for a whole ttl.

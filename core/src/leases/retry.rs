@@ -22,7 +22,14 @@ pub(crate) struct Retry<'a> {
     pub(crate) lease: Option<&'a HeldLease>,
 }
 
-impl Retry<'_> {
+impl<'a> Retry<'a> {
+    /// Returns the limits of a release. Its attempts outlast the grant by one request timeout,
+    /// because without a reply, the caller can't tell if the lease was still held.
+    pub(super) fn for_release(held: &'a HeldLease, settings: &'a Settings) -> Self {
+        let until = held.grant_deadline().max(Instant::now()).plus(settings.request_timeout);
+        Retry { timeout: held.request_timeout, settings, until, lease: Some(held) }
+    }
+
     /// Calls `send` until the backend replies, an error is permanent, or the time is over.
     pub(crate) async fn run<T, F>(mut self, mut send: impl FnMut() -> F) -> Result<T>
     where

@@ -26,6 +26,10 @@ impl LeaseGuard {
             return self.check().and(Err(self.lost_error()));
         }
         self.client.registry.unregister(owner);
+        // The renewal has confirmed the earlier callers, so a quick resume can't look like a loss.
+        if let Some(confirmations) = held.confirmations.get() {
+            confirmations.confirm(held.fencing_token);
+        }
         let lease = Predecessor { owner, token: held.token, needs_tombstone: held.needs_tombstone };
         let detached = DetachedLease {
             scope,

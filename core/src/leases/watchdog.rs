@@ -60,6 +60,9 @@ pub(super) async fn run(
         }
         for held in due.lost {
             log_loss(&held);
+            if held.confirmations.get().is_some_and(|it| it.delegate_release()) {
+                continue;
+            }
             let release = release_lost_lease(&*backend, &held, reply_timeout);
             in_flight.push(Box::pin(tasks.track_future(release)));
         }

@@ -1,4 +1,4 @@
-//! The rules of `fair = false`: several callers of one client use one grant, one after another.
+//! The rules of a turn: several callers of one client use one grant, one after another.
 //!
 //! These callers are a *cohort* (Dice, Marathe and Shavit, "Lock Cohorting", 2012). The backend sees
 //! a single lease. A release offers the grant to the next local waiter, which then claims it.
@@ -9,6 +9,7 @@
 //!   the grant, so before its first renewal.
 //! - **No starvation.** A cohort also ends with its last token, or after [`MAX_TIME`]. Its holder
 //!   then releases on the backend. An offer that is still unclaimed returns there at once.
+//! - **Losses.** The backend still confirms each release; see `leases/confirmations.rs`.
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
