@@ -32,7 +32,7 @@ const MAX_LIMIT: u32 = 1_000_000;
 /// | `min_hold` | none | up to 24 h; not with ZooKeeper |
 /// | `limit` | 1 | 1 to 1,000,000 |
 /// | `shared` | no | can't be combined with `limit` |
-/// | `fair` | `true` | `false` only for an exclusive lock with renewals and without `min_hold` |
+/// | `fair` | `false`: clients take turns | with `true`, waiters are served in FIFO order |
 /// | `metadata` | host, pid, language | up to 256 bytes without control characters |
 /// | `group` | the name up to its first `/` | same limits as `metadata` |
 #[derive(Clone, Debug)]
@@ -59,7 +59,7 @@ impl Default for LockOptions {
             min_hold: Duration::ZERO,
             limit: None,
             is_shared: false,
-            fair: true,
+            fair: false,
             metadata: None,
             group: None,
         }
@@ -146,15 +146,15 @@ impl LockOptions {
         self
     }
 
-    /// Sets whether waiters get the lock in order across clients. Default `true`.
+    /// Sets whether waiters get the lock in FIFO order across clients. Default `false`.
     ///
-    /// With `false`, a release passes the lock to this client's next waiter without a request. After
-    /// 16 callers or 100 ms, the lock returns to the backend's queue. Each caller gets its own token.
+    /// By default, clients take turns, which is much faster under contention: a release passes the
+    /// lock straight to this client's next waiter, for up to 16 callers or 100 ms, so no waiter
+    /// starves. Each caller gets its own token and finds out about a loss at its release, but
+    /// [`inspect`](crate::Client::inspect) shows the token and trace of the turn's first caller.
     ///
-    /// Such a release can't report a loss that only the backend knows of, and
-    /// [`inspect`](crate::Client::inspect) may name an earlier caller.
-    ///
-    /// `false` is an `InvalidArgument` with `shared`, a `limit` above 1, `min_hold` or `renew(false)`.
+    /// A lock is always fair with `shared`, a `limit` above 1, `min_hold` or `renew(false)`, and on
+    /// `file:` and `memory:`.
     #[must_use]
     pub fn fair(mut self, fair: bool) -> Self {
         self.fair = fair;
@@ -180,7 +180,6 @@ impl LockOptions {
     /// Validates these lock options against their allowed ranges and the client's settings.
     pub(crate) fn validate(mut self, settings: &Settings) -> Result<Self> {
         check_timeout(self.timeout)?;
-        self.check_fair()?;
         self.ttl = settings.check_ttl(self.ttl)?;
         if let Some(max_hold) = self.max_hold
             && max_hold < SHORTEST_MAX_HOLD
@@ -207,6 +206,8 @@ impl LockOptions {
                 check_text_option(option, text)?;
             }
         }
+        // Decided here, because a lock with several names changes its options while it acquires.
+        self.fair |= !self.can_take_turns(settings);
         self.warn_once_about_long_ttl();
         Ok(self)
     }
@@ -221,20 +222,12 @@ impl LockOptions {
         }
     }
 
-    fn check_fair(&self) -> Result<()> {
-        let conflicts = [
-            (self.is_shared, "shared"),
-            (self.holder_limit() > 1, "a limit above 1"),
-            (!self.min_hold.is_zero(), "min_hold"),
-            // Without renewals, a successor's lease would end before its ttl is over.
-            (!self.renew, "renew=false"),
-        ];
-        match conflicts.into_iter().find(|&(is_set, _)| is_set && !self.fair) {
-            Some((_, option)) => Err(Error::invalid(format!(
-                "fair=false can't be combined with {option}; remove one of the two options"
-            ))),
-            None => Ok(()),
-        }
+    fn can_take_turns(&self, settings: &Settings) -> bool {
+        // Without renewals, a successor's lease would end before its ttl is over.
+        self.renew
+            && self.holder_limit() == 1
+            && self.min_hold.is_zero()
+            && settings.backend_kind.has_turns()
     }
 
     /// Returns the maximum number of concurrent holders that this lock allows, including itself.

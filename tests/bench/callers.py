@@ -61,7 +61,7 @@ def find_and_modify(name: str, poll: float) -> Iterator[None]:
 
 
 def new_lock(way: str, name: str) -> fencelock.Lock:
-    return client.lock(name, fair=False) if "unfair" in way else client.lock(name)
+    return client.lock(name, fair=True) if "fair" in way else client.lock(name)
 
 
 def any_lock(way: str, name: str) -> AbstractContextManager[object]:

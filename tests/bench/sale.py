@@ -45,7 +45,7 @@ def begin(way: str, product: str) -> Iterator[Shelf]:
             stack.enter_context(any_lock(way, product))
         transaction: AbstractContextManager[Any]
         if "fence" in way:
-            lock = client.lock(product, timeout=HANG, fair="unfair" not in way)
+            lock = client.lock(product, timeout=HANG, fair="fair" in way)
             transaction = lock.transaction(engine) if "alchemy" in way else lock.transaction(pool)
         else:
             transaction = engine.begin() if "alchemy" in way else pool.connection()

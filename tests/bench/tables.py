@@ -26,9 +26,9 @@ PROCESSES = 4
 CALLERS = 12
 WARM_UP = 0.4
 SECONDS = 1.5
-WORK = {"Empty body": 0.0, "5 ms of work": 0.005}
+WORK = {"No work": 0.0, "5 ms of work": 0.005}
 
-FENCELOCK = {"fencelock": "fencelock", "unfair": "fencelock, `fair=False`"}
+FENCELOCK = {"fencelock": "fencelock", "fair": "fencelock, `fair=True`"}
 BASELINE = os.environ.get("BASELINE", "")
 BUILDS = FENCELOCK | ({"earlier": f"fencelock at `{Path(BASELINE).name}`"} if BASELINE else {})
 PEERS = {
@@ -44,7 +44,7 @@ SALES = {
     "redis-py": "redis-py, without a fence",
     "redis-py mutex": "redis-py behind a mutex, without a fence",
     "fence": "`lock.transaction`",
-    "fence unfair": "`lock.transaction`, `fair=False`",
+    "fence fair": "`lock.transaction`, `fair=True`",
     "fence group": "group commit on `lock.transaction`",
     "row group": "group commit on `FOR UPDATE`",
 }
@@ -134,15 +134,18 @@ def hot(server: str, rig: Rig, rounds: int) -> Rows:
         if peer not in IN_JAVA:
             peers[f"{peer} mutex eager"] = f"{peer} behind a mutex, polling every 1 ms"
 
-    def run(key: tuple[float, str]) -> Run:
-        work, way = key
-        return contend(workers[way.split()[0]], way, CALLERS, work)
+    def run(key: tuple[int, float, str]) -> Run:
+        callers, work, way = key
+        return contend(workers[way.split()[0]], way, callers, work)
 
-    runs = in_rounds(list(product(WORK.values(), BUILDS | peers)), rounds, run)
-    best = {work: max((runs[work, way] for way in peers), key=rate) for work in WORK.values()}
-    yield [f"On {server}", *(cell for title in WORK for cell in (title, "Longest wait"))]
+    loads = {title: (CALLERS, work) for title, work in WORK.items()}
+    loads["5 ms, one caller in each process"] = (1, 0.005)
+    keys = [(*load, way) for load in loads.values() for way in BUILDS | peers]
+    runs = in_rounds(keys, rounds, run)
+    best = {load: max((runs[(*load, way)] for way in peers), key=rate) for load in loads.values()}
+    yield [f"On {server}", *(cell for title in loads for cell in (title, "Longest wait"))]
     for way, title in (BUILDS | peers).items():
-        yield [title, *(cell for work in best for cell in cells(runs[work, way], best[work]))]
+        yield [title, *(cell for load in best for cell in cells(runs[(*load, way)], best[load]))]
 
 
 def sale(rig: Rig, rounds: int) -> Rows:
@@ -180,7 +183,7 @@ def sale(rig: Rig, rounds: int) -> Rows:
 
 def lone(rig: Rig, rounds: int) -> Rows:
     seconds = rounds * 2 / 3
-    yield ["Lock", "Body", "Crowd", "Lone calls", "Median ahead", "Most ahead", "Longest wait"]
+    yield ["Lock", "Critical section", "Crowd", "Lone calls", "Median ahead", "Most ahead", "Longest wait"]
     for server in PEERS:
         many, one = rig.workers(2, "callers.py", rig.link(server))
         # The first wait of a client opens more connections.

@@ -68,12 +68,9 @@ impl BackendKind {
         }
     }
 
-    /// Returns true if each exclusive grant reserves a block of tokens, as a cohort needs.
-    ///
-    /// `memory:` has no request to save. It also grants so fast that blocks would outrun the clock,
-    /// and its tokens would then fall after a restart.
-    pub(crate) fn reserves_token_blocks(self) -> bool {
-        self != BackendKind::Memory
+    /// Returns true if clients can take turns. Without a server, there is no round trip to save.
+    pub(crate) fn has_turns(self) -> bool {
+        !matches!(self, BackendKind::Memory | BackendKind::File)
     }
 
     /// Returns true if leases are tied to a session that the backend keeps alive.

@@ -66,7 +66,10 @@ impl Confirmations {
     /// Leaves the release of the grant to the task. Returns false if the task isn't running.
     pub(super) fn delegate_release(&self) -> bool {
         self.update(|state| {
-            state.must_release |= state.is_running;
+            if state.is_running {
+                state.must_release = true;
+                state.outcome.take_if(|outcome| outcome.is_err());
+            }
             state.is_running
         })
     }

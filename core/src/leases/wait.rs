@@ -85,8 +85,8 @@ impl<'a> Acquire<'a> {
             retry_interval: client.settings.retry_interval(),
         };
         let wait = WaitMachine::new(config, mode, now);
-        let cohort_key = (!options.fair && client.settings.backend_kind.reserves_token_blocks())
-            .then(|| CohortKey::new(options.ttl, options.metadata.as_deref()));
+        let cohort_key =
+            (!options.fair).then(|| CohortKey::new(options.ttl, options.metadata.as_deref()));
         let call = Call {
             number: client.local_queues.next_number(),
             limit: options.holder_limit(),

@@ -146,6 +146,26 @@ macro_rules! between_processes {
 }
 pub(crate) use between_processes;
 
+/// Runs each test on each backend that has servers.
+macro_rules! on_servers {
+    ($($test:ident),* $(,)?) => {
+        mod on_servers {
+            use super::{$($test),*};
+            #[cfg(feature = "redis")]
+            crate::common::on_server!(redis as redis, $($test),*);
+            #[cfg(feature = "redis")]
+            crate::common::on_server!(quorum as quorum_slow, $($test),*);
+            #[cfg(feature = "redis")]
+            crate::common::on_server!(cluster as cluster_slow, $($test),*);
+            #[cfg(feature = "mongodb")]
+            crate::common::on_server!(mongodb as mongodb, $($test),*);
+            #[cfg(feature = "zookeeper")]
+            crate::common::on_server!(zookeeper as zookeeper, $($test),*);
+        }
+    };
+}
+pub(crate) use on_servers;
+
 /// Runs timed tests on each backend except one Redis and the quorum. There, `tests/sim` checks the
 /// same on virtual time.
 macro_rules! unless_simulated {

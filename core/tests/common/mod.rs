@@ -8,8 +8,8 @@ mod fixture;
 mod other_process;
 
 pub(crate) use fixture::{
-    Fixture, between_processes, on_backend, on_each_backend, on_server, on_shared_backends,
-    unless_simulated,
+    Fixture, between_processes, on_backend, on_each_backend, on_server, on_servers,
+    on_shared_backends, unless_simulated,
 };
 pub(crate) use other_process::OtherProcess;
 

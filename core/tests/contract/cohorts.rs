@@ -1,4 +1,4 @@
-//! `fair = false`: handovers within a client keep all promises except the order between clients.
+//! Turns: handovers within a client keep all promises except the order between clients.
 //!
 //! A cohort ends after 100 ms, which a busy machine can miss. So these tests hold with and without
 //! a handover, or repeat until one happens. The simulator checks the exact times.
@@ -13,8 +13,7 @@ use futures_util::future::{BoxFuture, join_all};
 use tokio::sync::Mutex;
 
 use crate::common::{
-    Fixture, HANG_TIMEOUT, between_processes, expect_soon, ms, on_each_backend, spawn_waiter,
-    wait_until,
+    Fixture, HANG_TIMEOUT, expect_soon, ms, on_each_backend, on_servers, spawn_waiter, wait_until,
 };
 
 on_each_backend!(
@@ -22,21 +21,25 @@ on_each_backend!(
     g7_a_successor_that_gives_up_at_the_handover_leaves_nothing,
     g7_close_releases_a_grant_between_two_callers,
     g6_a_client_passes_on_no_grant_that_it_has_revoked,
+    g5_several_names_keep_their_min_hold_next_to_a_local_waiter,
+    g5_fair_and_unrenewed_locks_share_no_grant,
 );
 
-between_processes!(
+on_servers!(
+    g2_each_caller_of_a_lost_turn_finds_out,
+    g2_the_end_of_a_turn_causes_no_false_loss,
+    g2_a_successor_does_not_inherit_a_max_hold,
     g6_an_earlier_caller_cannot_touch_its_successor,
     g6_concurrent_releases_spare_the_successor,
     g3_a_forced_release_ends_the_successor_and_skips_its_block,
     g5_a_lone_caller_waits_for_two_turns_of_a_crowd_at_most,
     g4_a_successor_that_is_never_polled_blocks_no_other,
-    #[ignore = "slow: make test-core"]
     g2_a_successor_is_renewed_until_its_own_max_hold_slow,
     g12_a_successor_travels_and_its_cohort_waits,
 );
 
 fn unfair(client: &Client) -> Lock {
-    client.lock_with("a", LockOptions::new().fair(false)).unwrap()
+    client.lock("a").unwrap()
 }
 
 /// Starts an acquire of a busy lock. The acquire only continues when you await it.
@@ -47,14 +50,19 @@ fn waiter(lock: &Lock) -> BoxFuture<'static, fencelock::Result<Lease>> {
     acquire
 }
 
+/// Releases a lease, and lets a waiter claim the lock before the release returns.
+async fn succeed(holder: &Lease, next: BoxFuture<'_, fencelock::Result<Lease>>) -> Lease {
+    let (released, next) = tokio::join!(biased; holder.release(), next);
+    released.and(next).unwrap()
+}
+
 /// Returns a released lease, and the successor that has its grant.
 async fn hand_over(lock: &Lock) -> (Lease, Lease) {
     let attempts = async {
         loop {
             let first = lock.acquire().await.unwrap();
             let next = waiter(lock);
-            first.release().await.unwrap();
-            let next = next.await.unwrap();
+            let next = succeed(&first, next).await;
             if next.owner() == first.owner() {
                 return (first, next);
             }
@@ -122,6 +130,73 @@ async fn g6_a_client_passes_on_no_grant_that_it_has_revoked(fixture: Fixture) {
     assert!(client.force_release("a").await.unwrap());
     assert_eq!(first.release().await.unwrap_err().kind(), ErrorKind::Lost);
     assert_ne!(expect_soon("the lock", next).await.unwrap().owner(), first.owner());
+}
+
+async fn g5_several_names_keep_their_min_hold_next_to_a_local_waiter(fixture: Fixture) {
+    if fixture.has_session_leases() {
+        return;
+    }
+    let client = fixture.client().await;
+    let lock = client.lock_all_with(["a", "b"], LockOptions::new().min_hold(ms(500))).unwrap();
+    for next in [lock.clone(), unfair(&client)] {
+        let (start, first) = (Instant::now(), lock.acquire().await.unwrap());
+        let next = succeed(&first, waiter(&next)).await;
+        assert!(start.elapsed() >= ms(490) && next.owner() != first.owner());
+        next.release().await.unwrap();
+    }
+}
+
+async fn g5_fair_and_unrenewed_locks_share_no_grant(fixture: Fixture) {
+    let client = fixture.client().await;
+    for options in [LockOptions::new().renew(false), LockOptions::new().fair(true)] {
+        let lock = client.lock_all_with(["a", "b"], options).unwrap();
+        let mut lease = unfair(&client).acquire().await.unwrap();
+        for next in [&lock, &lock, &unfair(&client)] {
+            let next = succeed(&lease, waiter(next)).await;
+            assert_ne!(next.owner(), lease.owner());
+            lease = next;
+        }
+        lease.release().await.unwrap();
+    }
+}
+
+async fn g2_each_caller_of_a_lost_turn_finds_out(fixture: Fixture) {
+    let (client, other) = (fixture.client().await, fixture.client().await);
+    let lock = unfair(&client);
+    for _ in 0..10 {
+        let first = lock.acquire().await.unwrap();
+        let callers = [(); 5].map(|()| waiter(&lock)).map(async |acquire| {
+            let lease = acquire.await.unwrap();
+            let expected = (lease.owner() == first.owner()).then_some(ErrorKind::Lost);
+            assert_eq!(lease.release().await.err().map(|error| error.kind()), expected);
+        });
+        assert!(other.force_release("a").await.unwrap());
+        let (released, _) = tokio::join!(biased; first.release(), join_all(callers));
+        assert_eq!(released.unwrap_err().kind(), ErrorKind::Lost);
+    }
+}
+
+async fn g2_the_end_of_a_turn_causes_no_false_loss(fixture: Fixture) {
+    let lock = unfair(&fixture.client().await);
+    for round in 0..30 {
+        let first = lock.acquire().await.unwrap();
+        let next = waiter(&lock);
+        let end_turn = async {
+            match round % 2 {
+                0 => drop(next),
+                _ => next.await.unwrap().release().await.unwrap(),
+            }
+        };
+        tokio::join!(biased; first.release(), end_turn).0.unwrap();
+    }
+}
+
+async fn g2_a_successor_does_not_inherit_a_max_hold(fixture: Fixture) {
+    let client = fixture.client().await;
+    let limited = client.lock_with("a", LockOptions::new().max_hold(ms(5_000))).unwrap();
+    let first = limited.acquire().await.unwrap();
+    let next = succeed(&first, waiter(&unfair(&client))).await;
+    assert!(next.remaining() > ms(5_000));
 }
 
 async fn g6_an_earlier_caller_cannot_touch_its_successor(fixture: Fixture) {
@@ -203,7 +278,7 @@ async fn g4_a_successor_that_is_never_polled_blocks_no_other(fixture: Fixture) {
 }
 
 async fn g2_a_successor_is_renewed_until_its_own_max_hold_slow(fixture: Fixture) {
-    let options = LockOptions::new().fair(false).ttl(ms(4_000)).max_hold(ms(6_000));
+    let options = LockOptions::new().ttl(ms(4_000)).max_hold(ms(6_000));
     let lock = fixture.client().await.lock_with("a", options).unwrap();
     let start = Instant::now();
     let (_first, next) = hand_over(&lock).await;

@@ -1,11 +1,11 @@
-//! Scenarios for `fair = false`. Random calls rarely fill a cohort, or meet its limits exactly.
+//! Scenarios for turns. Random calls rarely fill a cohort, or meet its limits exactly.
 
 use std::cell::RefCell;
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use fencelock::{Lease, Lock, LockOptions};
+use fencelock::{ErrorKind, Lease, Lock, LockOptions};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 
@@ -13,7 +13,7 @@ use crate::executor::{Process, Time, chance, now, pick, sleep, up_to};
 use crate::plan::Topology;
 use crate::scenarios::start;
 use crate::world::{World, trace};
-use crate::{faults, outages};
+use crate::{faults, network, outages, workload};
 
 /// The longest time from a grant to its last handover, on a clock that drifts.
 pub(crate) const MAX_TIME: Duration = Duration::from_millis(101);
@@ -31,6 +31,8 @@ type Turns = Rc<RefCell<Vec<Turn>>>;
 pub(crate) async fn run(world: &Rc<World>) {
     hot_name(world).await;
     silent_successor(world).await;
+    loss_in_a_turn(world).await;
+    late_confirmation(world).await;
     successor_in_an_outage(world).await;
 }
 
@@ -38,13 +40,13 @@ fn options(world: &World) -> LockOptions {
     LockOptions::new().ttl(world.plan.longest_ttl())
 }
 
-/// A crowd uses few grants, and a fair caller waits for two of them at most.
+/// A crowd uses few grants, and a lone caller waits for two of them at most.
 async fn hot_name(world: &Rc<World>) {
     trace!(world, "SCENARIO a hot name");
     let (turns, prompt) = (Turns::default(), world.plan.prompt());
     let (shared, all) = (world.clone(), turns.clone());
     let work = Duration::from_millis(pick(&[0, 5, 50]));
-    let crowd = start(world, options(world).fair(false), async move |lock| {
+    let crowd = start(world, options(world), async move |lock| {
         take_turn(&lock, &all, work).await;
         if chance(0.5) {
             // Now only the blocks keep the tokens of two grants apart.
@@ -54,7 +56,7 @@ async fn hot_name(world: &Rc<World>) {
     });
     let (all, has_order) = (turns.clone(), world.plan.topology != Topology::Quorum);
     let round_trip = world.plan.round_trip;
-    let lone = start(world, options(world), async move |lock| {
+    let lone = start(world, options(world).fair(chance(0.5)), async move |lock| {
         // The first wait also opens the subscription.
         sleep(up_to(prompt)).await;
         take_turn(&lock, &all, work).await;
@@ -97,7 +99,7 @@ async fn take_turn(lock: &Lock, turns: &Turns, work: Duration) -> u64 {
 async fn silent_successor(world: &Rc<World>) {
     trace!(world, "SCENARIO a silent successor");
     let shared = world.clone();
-    let holder = start(world, options(world).fair(false), async move |lock| {
+    let holder = start(world, options(world), async move |lock| {
         let first = lock.acquire().await.expect("the lock is free");
         let mut silent = pin!(lock.acquire());
         assert!(silent.as_mut().now_or_never().is_none());
@@ -112,11 +114,106 @@ async fn silent_successor(world: &Rc<World>) {
     holder.await;
 }
 
+/// The servers forget a grant in the middle of a turn. Each caller that releases it later finds out.
+async fn loss_in_a_turn(world: &Rc<World>) {
+    trace!(world, "SCENARIO a loss in a turn");
+    let shared = world.clone();
+    let crowd = start(world, options(world), async move |lock| {
+        let (victim, lost_owner) = (pick(&[0, 1, 5, 15]), RefCell::new(None));
+        let caller = async |number| {
+            let lease = lock.acquire().await.expect("all servers are up");
+            if number == victim {
+                // The last votes of a quorum may still be on their way.
+                sleep(
+                    shared.plan.round_trip
+                        * pick(&[0, 3])
+                            .max(3 * u32::from(shared.plan.topology == Topology::Quorum)),
+                )
+                .await;
+                for node in &mut shared.servers().nodes {
+                    node.redis
+                        .data
+                        .retain(|key, _| key.strip_prefix("fencelock:") != Some("scenario"));
+                }
+                lost_owner.replace(Some(lease.owner()));
+            }
+            sleep(up_to(shared.plan.round_trip / 2)).await;
+            let is_lost = || *lost_owner.borrow() == Some(lease.owner());
+            let was_lost = is_lost();
+            match lease.release().await {
+                Ok(()) => assert!(!was_lost, "hidden loss: caller {number} released a lost grant"),
+                Err(error) => {
+                    assert!(error.kind() == ErrorKind::Lost && is_lost(), "false loss: {error}");
+                }
+            }
+        };
+        join_all((0..20).map(caller)).await;
+    });
+    crowd.await;
+}
+
+/// The ways in which the grant of a turn can end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Ending {
+    Release,
+    Unclaimed,
+    MaxHold,
+    Detach,
+    ForcedClose,
+}
+
+/// The grant ends while a confirmation is stuck on its way. That causes no false loss.
+async fn late_confirmation(world: &Rc<World>) {
+    use Ending::*;
+    let (world, ending) =
+        (world.clone(), pick(&[Release, Unclaimed, MaxHold, Detach, ForcedClose]));
+    trace!(world, "SCENARIO a late confirmation, and {ending:?}");
+    let ttl = world.plan.longest_ttl();
+    let program = Process::new(1.0).spawn(async move {
+        let client = workload::connect(&world, false).await.expect("all servers are up");
+        let options = options(&world).max_hold((ending == MaxHold).then_some(MAX_TIME));
+        let lock = client.lock_with("scenario", options).expect("the options are valid");
+        let first = lock.acquire().await.expect("the lock is free");
+        let mut next = Box::pin(lock.acquire());
+        assert!(next.as_mut().now_or_never().is_none());
+        let (end, is_cut) = (now() + up_to(pick(&[world.plan.round_trip, ttl / 4])), chance(0.5));
+        for server in 0..world.plan.servers {
+            network::with_link(Process::current(), server, |link| match is_cut {
+                true => link.cut_until(end),
+                false => link.connections().iter().for_each(|it| it.requests.stall_until(end)),
+            });
+        }
+        let end_grant = async {
+            sleep(up_to(world.plan.round_trip)).await;
+            if ending == Unclaimed {
+                return drop(next);
+            }
+            let lease = next.await.expect("the outage is short");
+            match ending {
+                MaxHold => lease.lost().await,
+                ForcedClose => client.force_close().await,
+                Detach if world.plan.topology != Topology::Quorum => {
+                    let text = lease.detach().await.expect("the outage is short");
+                    drop(client.resume(&text).await.expect("the outage is short"));
+                }
+                _ => lease.release().await.expect("false loss: the outage is short"),
+            }
+        };
+        if let (Err(error), ()) = tokio::join!(biased; first.release(), end_grant) {
+            let is_cut_off = ending == ForcedClose && error.kind() != ErrorKind::Lost;
+            assert!(is_cut_off, "false loss: {ending:?} overtook a confirmation: {error}");
+        }
+        client.close().await;
+    });
+    program.await;
+    sleep(ttl * 2).await;
+}
+
 /// A late successor has its own ttl, and survives an outage just before the grant's renewal.
 async fn successor_in_an_outage(world: &Rc<World>) {
     trace!(world, "SCENARIO a successor in an outage");
     let (shared, ttl) = (world.clone(), world.plan.ttl);
-    let holder = start(world, LockOptions::new().fair(false).ttl(ttl), async move |lock| {
+    let holder = start(world, LockOptions::new().ttl(ttl), async move |lock| {
         shared.clients.replace(vec![Process::current()]);
         let first = lock.acquire().await.expect("the lock is free");
         first.renew_for(ttl * 2).await.expect("all servers are up");

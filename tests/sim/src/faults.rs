@@ -75,6 +75,15 @@ impl Fault {
         Fault::ForceRelease,
     ];
 
+    /// The faults after which a quorum no longer counts the votes of a server.
+    pub(crate) const RESTARTS: [Fault; 5] = [
+        Fault::Restart,
+        Fault::RestartEmpty,
+        Fault::RestartFromSnapshot,
+        Fault::Replace,
+        Fault::FlushAll,
+    ];
+
     /// Returns the relative probability that a plan has this fault. A fault with an amnesty hides
     /// others, so it is rare.
     pub(crate) fn weight(self, topology: Topology) -> f64 {

@@ -33,7 +33,8 @@ pub(crate) async fn run(world: Rc<World>) {
         history.calm(!has_restarted_all).await;
     }
     history.outages().await;
-    if history.world.plan.features.contains(&Feature::Unfair) {
+    let has = |feature| history.world.plan.features.contains(&feature);
+    if has(Feature::Crowd) && !has(Feature::Fair) {
         cohorts::run(&history.world).await;
     } else {
         scenarios::run(&history.world).await;

@@ -16,19 +16,19 @@
 //! 2. Up to 40 idle days, in which clocks may be set back and a quorum may restart.
 //! 3. A calm, in which one client or one spare server may fail. The first three phases may repeat.
 //! 4. Outages that lose no data, one at a time.
-//! 5. Scenarios and travelling leases. The last 20 of each 100 seeds test `fair=false` instead.
+//! 5. Scenarios and travelling leases. Seeds with crowds that take turns test those turns instead.
 //!
 //! # The checks
 //!
 //! | Module | Checks |
 //! |---|---|
-//! | `safety` | deadlines against the servers' expiries, limits of holders, rising tokens |
+//! | `safety` | deadlines against the servers' expiries, limits of holders, rising tokens, true outcomes of releases |
 //! | `database` | no unit is sold twice, and `transaction` reports the true result |
 //! | `liveness` | in a calm: no failure, a full ttl, prompt handovers in order |
 //! | `outages` | a short outage or a slow server loses no lease, and fails no call |
 //! | `scenarios` | short timeouts, dead and slow waiters, a majority that forgets a lease |
 //! | `travel` | at most one resume succeeds |
-//! | `cohorts` | the limits of a cohort, and the wait of a lone caller |
+//! | `cohorts` | the limits of a turn, the wait of a lone caller, no hidden and no false loss |
 //! | `history` | no call hangs, no lock is left, and an idle client sends nothing |
 //!
 //! The checks make the same exceptions as the guarantees. After lost data, a clock that jumps

@@ -43,8 +43,8 @@ pub(crate) enum Feature {
     Transaction,
     /// Some programs have more threads than their clients send to the servers.
     Crowd,
-    /// Most calls set `fair = false`. The last 20 of each 100 seeds have this feature.
-    Unfair,
+    /// All calls set `fair = true`, so that the order is strict. Two fifths of the seeds have this.
+    Fair,
 }
 
 /// The clocks whose speeds differ. They stay within the 1 % that fencelock allows.
@@ -96,8 +96,10 @@ impl Plan {
         ];
         features
             .retain(|feature| chance(0.4) && (*feature, topology) != (Limits, Topology::Quorum));
-        if seed % 100 >= 80 {
-            features.extend([Unfair, Crowd]);
+        match seed % 100 {
+            0..40 => features.push(Fair),
+            40..70 => {}
+            _ => features.push(Crowd),
         }
         let share = pick(&[0.2, 0.4, 0.8]);
         let ttl = Duration::from_millis(pick(&[

@@ -3,9 +3,10 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use fencelock::Lease;
+use fencelock::{ErrorKind, Lease};
 
 use crate::executor::{Time, now};
+use crate::faults::Fault;
 use crate::plan::{Feature, Topology};
 use crate::redis::Data;
 use crate::servers::Node;
@@ -160,6 +161,46 @@ pub(crate) fn check_leases(world: &World) {
         true
     });
     world.safety.borrow_mut().watched = watched;
+}
+
+/// Releases a lease, and checks that the result neither hides a loss nor reports a false one.
+pub(crate) async fn release(world: &World, id: usize, lease: &Lease) -> fencelock::Result<()> {
+    let owner = lease.owner();
+    let has_grant = |data: &Data| {
+        data.iter().any(|(key, entry)| match key.contains("~fl1:") {
+            true => entry.members.iter().any(|(_, member)| member.contains(&owner)),
+            false => entry.text.contains(&owner),
+        })
+    };
+    let was_stored = world.servers().nodes.iter().any(|node| has_grant(&node.redis.data));
+    let (began, had_amnesty) = (now(), world.safety.borrow().has_amnesty(&world.call(id)));
+    let result = lease.release().await;
+    let (call, safety) = (world.call(id), world.safety.borrow());
+    let has = |fault| world.plan.faults.contains(&fault);
+    match &result {
+        Ok(()) => {
+            // A server with older data can't answer a repeated release (G8), or revives the grant.
+            let is_excused = now() - began > world.plan.round_trip
+                && [Fault::RestartFromSnapshot, Fault::Replace, Fault::Failover]
+                    .into_iter()
+                    .any(has);
+            assert!(was_stored || is_excused, "hidden loss: #{id} released a lost grant");
+        }
+        Err(error) if error.kind() == ErrorKind::Lost => {
+            let may_be_lost = had_amnesty
+                || safety.has_amnesty(&call)
+                || now() + ROUNDING >= call.deadline
+                || world.plan.topology == Topology::Quorum
+                    && !world.is_calm.get()
+                    && Fault::RESTARTS.into_iter().any(has);
+            // A script that lacks a permission stops halfway.
+            let is_unknown =
+                error.to_string().contains("outcome unknown") || has(Fault::DenyCommand);
+            assert!(may_be_lost || is_unknown, "false loss: #{id} failed to release: {error}");
+        }
+        Err(_) => {}
+    }
+    result
 }
 
 fn remaining(call: &Call) -> Duration {

@@ -243,9 +243,10 @@ fn new_call(world: &World, client: &Client, work: Work) -> (usize, Lock) {
     let options = LockOptions::new().ttl(ttl).min_hold(min_hold).max_hold(max_hold);
     let process = Process::current();
     let may_be_unfair = limit == 1 && min_hold.is_zero() && has_watchdog;
-    let is_fair = !(may_be_unfair && plan.uses(Feature::Unfair, 0.8));
+    let asks_for_order = plan.features.contains(&Feature::Fair) || chance(0.2);
+    let is_fair = asks_for_order || !may_be_unfair;
     let tag = if is_fair { format!("#{id}") } else { format!("unfair {process:?}") };
-    let options = options.renew(has_watchdog).timeout(timeout).fair(is_fair).metadata(&*tag);
+    let options = options.renew(has_watchdog).timeout(timeout).fair(asks_for_order).metadata(&*tag);
     let options = if limit == u32::MAX { options.shared() } else { options.limit(limit) };
     trace!(
         world,
@@ -345,7 +346,7 @@ async fn hold(world: &World, id: usize, lease: &Lease) {
     if chance(0.8) {
         let may_be_lost = lease.remaining() < world.plan.prompt();
         let limit = retry_limit();
-        match cancel_after(patience, lease.release()).await {
+        match cancel_after(patience, safety::release(world, id, lease)).await {
             Some(Ok(())) => world.call(id).outcome = Outcome::Released,
             Some(Err(error)) if error.kind() == ErrorKind::Lost && may_be_lost => {}
             Some(Err(error)) => {
