@@ -110,7 +110,7 @@ impl LeaseGuard {
         self.client.check_not_forked()?;
         match self.client.call(self.release_with_timeout(timeout)).await? {
             ReleaseReply::Released => Ok(()),
-            ReleaseReply::Lost => Err(self.lost_error()),
+            ReleaseReply::Lost | ReleaseReply::Superseded => Err(self.lost_error()),
             ReleaseReply::Unknown => Err(self.error(
                 ErrorKind::Lost,
                 "outcome unknown: the server lost its data, or a later lease ended meanwhile",

@@ -82,6 +82,7 @@ pub(crate) struct HeldLease {
     /// Serializes releases. Otherwise a concurrent second release would find no lease on the server
     /// and report it as lost.
     pub(super) release_mutex: Mutex<()>,
+    pub(super) releases_sent: AtomicU64,
 }
 
 impl HeldLease {
@@ -120,6 +121,7 @@ impl HeldLease {
             counters,
             changed: Notify::new(),
             release_mutex: Mutex::new(()),
+            releases_sent: AtomicU64::new(0),
         }
     }
 

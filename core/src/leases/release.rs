@@ -5,6 +5,7 @@ use std::future::Future;
 use std::ops::RangeInclusive;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -176,11 +177,20 @@ async fn release_grant(client: &ClientInner, held: &HeldLease) -> Result<Release
 /// Sends release requests until the backend replies or the deadline passes.
 pub(super) async fn send_release(client: &ClientInner, held: &HeldLease) -> Result<ReleaseReply> {
     let HeldLease { ref waiter, token, needs_tombstone, .. } = *held;
-    let send = || match held.remaining_cooldown(Instant::now()) {
-        Duration::ZERO => client.backend.release(waiter, Some(token), needs_tombstone),
-        left => client.backend.release_with_cooldown(waiter, token, needs_tombstone, left),
+    let send = || {
+        held.releases_sent.fetch_add(1, Ordering::Relaxed);
+        match held.remaining_cooldown(Instant::now()) {
+            Duration::ZERO => client.backend.release(waiter, Some(token), needs_tombstone),
+            left => client.backend.release_with_cooldown(waiter, token, needs_tombstone, left),
+        }
     };
-    Retry::for_release(held, &client.settings).run(send).await.map_err(|e| e.for_lock(&waiter.name))
+    let reply = Retry::for_release(held, &client.settings).run(send).await;
+    let was_repeated = held.releases_sent.load(Ordering::Relaxed) > 1;
+    Ok(match reply.map_err(|e| e.for_lock(&waiter.name))? {
+        ReleaseReply::Superseded if was_repeated => ReleaseReply::Released,
+        ReleaseReply::Superseded => ReleaseReply::Lost,
+        reply => reply,
+    })
 }
 
 /// Completes when a closed client must stop waiting for a reply that holds up a release.

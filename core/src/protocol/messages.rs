@@ -89,6 +89,9 @@ pub(crate) enum ReleaseReply {
     Released,
     /// The lease had already expired or been revoked.
     Lost,
+    /// A later lease has replaced this one, and no loss is recorded. Either an earlier attempt has
+    /// released the lease, or the server has gone back to data from before its grant.
+    Superseded,
     /// The backend can no longer tell if the lease was released or lost.
     Unknown,
 }

@@ -73,7 +73,7 @@ MUTANTS = [
            "is_holder = holder == caller\n", "is_holder = holder == caller and caller_token > 0\n"),
     ("release: a repeated release is always lost", LUA + "release.lua",
            "reply = flag == 'R' and 'released' or 'lost'", "reply = 'lost'",
-           LUA + "release.lua", "elseif caller_token > lost_token then\n  reply = 'released'",
+           LUA + "release.lua", "elseif caller_token > lost_token then\n  reply = 'superseded'",
            "elseif caller_token > lost_token then\n  reply = 'lost'"),
     ("release: always released", LUA + "release.lua", "return reply", "return 'released'"),
     ("release: ends another owner's lease", LUA + "release.lua",

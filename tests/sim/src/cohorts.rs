@@ -33,6 +33,9 @@ pub(crate) async fn run(world: &Rc<World>) {
     silent_successor(world).await;
     loss_in_a_turn(world).await;
     late_confirmation(world).await;
+    if world.plan.topology != Topology::Quorum {
+        undone_grant(world).await;
+    }
     successor_in_an_outage(world).await;
 }
 
@@ -123,13 +126,10 @@ async fn loss_in_a_turn(world: &Rc<World>) {
         let caller = async |number| {
             let lease = lock.acquire().await.expect("all servers are up");
             if number == victim {
-                // The last votes of a quorum may still be on their way.
-                sleep(
-                    shared.plan.round_trip
-                        * pick(&[0, 3])
-                            .max(3 * u32::from(shared.plan.topology == Topology::Quorum)),
-                )
-                .await;
+                if shared.plan.topology == Topology::Quorum {
+                    // The last votes may still be on their way.
+                    sleep(shared.plan.round_trip * 3).await;
+                }
                 for node in &mut shared.servers().nodes {
                     node.redis
                         .data
@@ -150,6 +150,23 @@ async fn loss_in_a_turn(world: &Rc<World>) {
         join_all((0..20).map(caller)).await;
     });
     crowd.await;
+}
+
+/// The primary goes back to its data from before a grant, as in a failover, and a rival takes the
+/// lock. The first holder's release reports the loss.
+async fn undone_grant(world: &Rc<World>) {
+    trace!(world, "SCENARIO an undone grant");
+    let (shared, primary) = (world.clone(), world.servers().primary);
+    let holder = start(world, options(world).fair(chance(0.5)), async move |lock| {
+        take_turn(&lock, &Turns::default(), Duration::ZERO).await;
+        let older_data = shared.servers().nodes[primary].redis.data.clone();
+        let lease = lock.acquire().await.expect("the lock is free");
+        shared.servers().nodes[primary].redis.data = older_data;
+        let _rival =
+            lock.try_acquire().await.expect("all servers are up").expect("the lock is free");
+        assert!(lease.release().await.is_err(), "hidden loss: a rival had the lock");
+    });
+    holder.await;
 }
 
 /// The ways in which the grant of a turn can end.

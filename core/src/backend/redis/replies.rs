@@ -54,6 +54,7 @@ pub(super) fn parse_release_reply(reply: &Value) -> Option<ReleaseReply> {
     match bytes(reply)?.split(|byte| *byte == b' ').next()? {
         b"released" => Some(ReleaseReply::Released),
         b"lost" => Some(ReleaseReply::Lost),
+        b"superseded" => Some(ReleaseReply::Superseded),
         b"unknown" => Some(ReleaseReply::Unknown),
         _ => None,
     }

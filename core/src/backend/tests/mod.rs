@@ -17,7 +17,7 @@ use crate::diagnostics::info::{LockInfo, LockState};
 use crate::name::Name;
 use crate::protocol::instant::Instant;
 use crate::protocol::messages::AcquireMode::{self, Enqueue, Poll, Try};
-use crate::protocol::messages::ReleaseReply::{Lost, Released, Unknown};
+use crate::protocol::messages::ReleaseReply::{Lost, Released, Superseded, Unknown};
 use crate::protocol::messages::{AcquireReply, LockRequest, NO_LIMIT, RenewReply, Renewal};
 use crate::protocol::owner::{ClientId, OwnerId};
 use crate::protocol::table::{LockRecord, LockRecordContext, Owner};
@@ -267,6 +267,9 @@ impl Run<'_> {
             if self.has_newer_loss(waiter.lock, token) && !(was_released && has_receipt) {
                 expected.push(Unknown);
             }
+        }
+        if waiter.release.is_some() && expected.contains(&Released) {
+            expected.push(Superseded);
         }
         compare(&expected, reply)
     }

@@ -3,8 +3,9 @@
 -- `holder` comes from release_fast.lua.
 -- ARGV: 1 owner value, 2 channel prefix, 3 token (0 = none known), 4 '1' to leave a tombstone,
 --   5 cooldown in ms, if any
--- Returns 'released', 'lost' or 'unknown'. The result depends on the token, not the owner id,
--- because a delayed acquire request may have granted the lock to the same owner id again.
+-- Returns 'released', 'lost', 'unknown', or 'superseded' if a later lease has followed without a
+-- recorded loss. The result depends on the token, not the owner id, because a delayed acquire
+-- request may have granted the lock to the same owner id again.
 -- The ids of the client's own waiters follow, if the client must wake them itself.
 -- Redis calls: no queue 4, with a handover 10.
 local caller, caller_token, cooldown = ARGV[1], tonumber(ARGV[3]), tonumber(ARGV[5] or 0)
@@ -51,7 +52,7 @@ elseif caller_token == lost_token or caller_token > 0
 elseif caller_token == token then
   reply = flag == 'R' and 'released' or 'lost'
 elseif caller_token > lost_token then
-  reply = 'released'
+  reply = 'superseded'
 else
   reply = redis.call('ZSCORE', QUEUE, ARGV[3]) and 'released' or 'unknown'
 end

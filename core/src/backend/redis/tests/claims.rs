@@ -104,7 +104,7 @@ async fn g8_an_expired_reservation_is_lost_and_the_lease_before_it_stays_release
         fixture.expire_lock();
         expect_granted(fixture.enqueue(&limited("n", TTL, limit)).await);
         let repeated = fixture.redis.release(&holder, Some(token), false).await.unwrap();
-        assert_eq!(repeated, ReleaseReply::Released);
+        assert_eq!(repeated, ReleaseReply::Superseded);
         assert_eq!(
             fixture.redis.release(&next, reserved, false).await.unwrap(),
             ReleaseReply::Lost

@@ -1,7 +1,7 @@
 //! Tests of every branch of `release.lua`: releases, withdrawals, and replies to repeated releases.
 
 use super::*;
-use crate::protocol::messages::ReleaseReply::{self, Lost, Released, Unknown};
+use crate::protocol::messages::ReleaseReply::{self, Lost, Released, Superseded, Unknown};
 
 impl Fixture {
     async fn release(
@@ -32,9 +32,9 @@ async fn g8_a_repeated_release_gets_a_correct_reply() {
     let (first, first_token) = fixture.hold(TTL).await;
     assert_eq!(fixture.release(&first, first_token).await, Released);
     assert_eq!(fixture.release(&first, first_token).await, Released);
-    // The reply stays the same while another client holds the lock, and after that lease has ended.
+    // Only the client knows that this is a repetition, and not a grant that a failover has undone.
     let (second, second_token) = fixture.hold(TTL).await;
-    assert_eq!(fixture.release(&first, first_token).await, Released);
+    assert_eq!(fixture.release(&first, first_token).await, Superseded);
     assert_eq!(fixture.get(&keys("n").lock), Some(owner_value(&second, &fixture.redis)));
     fixture.expire_lock();
     assert_eq!(fixture.release(&second, second_token).await, Lost);
@@ -61,7 +61,7 @@ async fn g8_the_token_decides_the_reply_to_a_release() {
         (true, None, 100, Released),
         // A late request granted the lock to the same owner id again. The reply is about the old
         // token.
-        (true, HELD, 60, Released),
+        (true, HELD, 60, Superseded),
         (true, HELD, 50, Lost),
         (true, HELD, 40, Unknown),
         (true, HELD, 101, Unknown),
@@ -70,8 +70,8 @@ async fn g8_the_token_decides_the_reply_to_a_release() {
         (false, RELEASED, 101, Unknown),
         (false, HELD, 100, Lost),
         (false, RELEASED, 100, Released),
-        (false, HELD, 99, Released),
-        (false, RELEASED, 51, Released),
+        (false, HELD, 99, Superseded),
+        (false, RELEASED, 51, Superseded),
         (false, HELD, 50, Lost),
         (false, RELEASED, 50, Lost),
         (false, HELD, 49, Unknown),
