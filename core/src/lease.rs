@@ -178,7 +178,8 @@ impl Lease {
     }
 
     /// Releases the lock and hands it to the next waiter. [`is_held`](Lease::is_held) returns false
-    /// as soon as the release starts.
+    /// as soon as the release starts. Within a [turn](crate::LockOptions::fair), the next caller
+    /// enters at once, and this call returns when the server has confirmed that it kept the lock.
     ///
     /// A repeated call does nothing if the release succeeded, and retries it if it failed.
     ///

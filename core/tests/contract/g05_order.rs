@@ -1,7 +1,8 @@
-//! G5: waiters are served in the order in which the backend saw them.
+//! G5: fair waiters are served in the order in which the backend saw them.
 
 use std::sync::{Arc, Mutex};
 
+use fencelock::{Client, LockOptions};
 use futures_util::future::join_all;
 
 use crate::common::{Fixture, expect_soon, lock, ms, on_each_backend, spawn_waiter};
@@ -16,12 +17,13 @@ on_each_backend!(
 async fn g5_waiters_are_served_in_order_across_clients_slow(fixture: Fixture) {
     // Each client has two waiters, so the backend sees them all.
     let clients = join_all([(); 6].map(|()| fixture.client())).await;
-    let holder = lock(&clients[0], "a", ms(30_000)).acquire().await.unwrap();
+    let fair = |client: &Client| client.lock_with("a", LockOptions::new().fair(true)).unwrap();
+    let holder = fair(&clients[0]).acquire().await.unwrap();
     let served = Arc::new(Mutex::new(Vec::new()));
     let mut tasks = Vec::new();
     for position in 0..12 {
         let client = &clients[position % 6];
-        let waiting = spawn_waiter(client, &lock(client, "a", ms(30_000))).await;
+        let waiting = spawn_waiter(client, &fair(client)).await;
         let served = served.clone();
         tasks.push(tokio::spawn(async move {
             let lease = waiting.await.unwrap();
