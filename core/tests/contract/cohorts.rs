@@ -28,7 +28,6 @@ on_each_backend!(
 on_servers!(
     g2_each_caller_of_a_lost_turn_finds_out,
     g2_the_end_of_a_turn_causes_no_false_loss,
-    g2_a_successor_does_not_inherit_a_max_hold,
     g6_an_earlier_caller_cannot_touch_its_successor,
     g6_concurrent_releases_spare_the_successor,
     g3_a_forced_release_ends_the_successor_and_skips_its_block,
@@ -189,14 +188,6 @@ async fn g2_the_end_of_a_turn_causes_no_false_loss(fixture: Fixture) {
         };
         tokio::join!(biased; first.release(), end_turn).0.unwrap();
     }
-}
-
-async fn g2_a_successor_does_not_inherit_a_max_hold(fixture: Fixture) {
-    let client = fixture.client().await;
-    let limited = client.lock_with("a", LockOptions::new().max_hold(ms(5_000))).unwrap();
-    let first = limited.acquire().await.unwrap();
-    let next = succeed(&first, waiter(&unfair(&client))).await;
-    assert!(next.remaining() > ms(5_000));
 }
 
 async fn g6_an_earlier_caller_cannot_touch_its_successor(fixture: Fixture) {

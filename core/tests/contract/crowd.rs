@@ -7,12 +7,14 @@ use futures_util::FutureExt;
 use futures_util::future::join_all;
 use tokio::task::JoinHandle;
 
-use crate::common::{Fixture, expect_soon, lock, ms, on_each_backend, spawn_waiter, wait_until};
+use crate::common::{
+    Fixture, expect_soon, fair_lock, lock, ms, on_each_backend, spawn_waiter, wait_until,
+};
 
 on_each_backend!(
-    g7_a_crowd_has_two_entries_on_the_backend_and_leaves_nothing,
+    g7_a_fair_crowd_has_two_entries_on_the_backend_and_leaves_nothing,
     g5_a_crowd_is_served_in_the_order_of_its_calls,
-    g5_a_lone_caller_gets_its_turn_next_to_a_crowd,
+    g5_a_lone_caller_gets_its_turn_next_to_a_fair_crowd,
     g5_one_of_a_crowd_of_tries_wins,
     readers_and_permits_fill_the_lock,
     a_timeout_counts_the_local_waiters_ahead,
@@ -61,10 +63,10 @@ async fn serve(crowd: Vec<JoinHandle<fencelock::Result<Lease>>>) -> Vec<u64> {
     expect_soon("all turns", join_all(crowd.into_iter().map(turn))).await
 }
 
-async fn g7_a_crowd_has_two_entries_on_the_backend_and_leaves_nothing(fixture: Fixture) {
+async fn g7_a_fair_crowd_has_two_entries_on_the_backend_and_leaves_nothing(fixture: Fixture) {
     let (client, other) = (fixture.client().await, fixture.client().await);
     let holder = lock(&other, "a", ms(30_000)).acquire().await.unwrap();
-    let crowd = crowd(&lock(&client, "a", ms(30_000)), 2_000);
+    let crowd = crowd(&fair_lock(&client, "a"), 2_000);
     await_waiters(&client, "a", 2_000).await;
     await_waiters(&other, "a", 2).await;
     wait_until("the list", || async { client.list().await.unwrap()[0].queue.len() == 2_000 }).await;
@@ -93,12 +95,12 @@ async fn g5_a_crowd_is_served_in_the_order_of_its_calls(fixture: Fixture) {
     .await;
 }
 
-async fn g5_a_lone_caller_gets_its_turn_next_to_a_crowd(fixture: Fixture) {
+async fn g5_a_lone_caller_gets_its_turn_next_to_a_fair_crowd(fixture: Fixture) {
     let (client, other) = (fixture.client().await, fixture.client().await);
     let holder = lock(&other, "a", ms(30_000)).acquire().await.unwrap();
-    let mut crowd = crowd(&lock(&client, "a", ms(30_000)), 5_000);
+    let mut crowd = crowd(&fair_lock(&client, "a"), 5_000);
     await_waiters(&other, "a", 2).await;
-    let lone = spawn_waiter(&other, &lock(&other, "a", ms(30_000))).await;
+    let lone = spawn_waiter(&other, &fair_lock(&other, "a")).await;
     holder.release().await.unwrap();
     if !fixture.orders_clients() {
         return tokio::select! {

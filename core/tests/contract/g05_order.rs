@@ -2,10 +2,9 @@
 
 use std::sync::{Arc, Mutex};
 
-use fencelock::{Client, LockOptions};
 use futures_util::future::join_all;
 
-use crate::common::{Fixture, expect_soon, lock, ms, on_each_backend, spawn_waiter};
+use crate::common::{Fixture, expect_soon, fair_lock, lock, ms, on_each_backend, spawn_waiter};
 
 on_each_backend!(
     #[ignore = "slow: make test-core"]
@@ -17,13 +16,12 @@ on_each_backend!(
 async fn g5_waiters_are_served_in_order_across_clients_slow(fixture: Fixture) {
     // Each client has two waiters, so the backend sees them all.
     let clients = join_all([(); 6].map(|()| fixture.client())).await;
-    let fair = |client: &Client| client.lock_with("a", LockOptions::new().fair(true)).unwrap();
-    let holder = fair(&clients[0]).acquire().await.unwrap();
+    let holder = fair_lock(&clients[0], "a").acquire().await.unwrap();
     let served = Arc::new(Mutex::new(Vec::new()));
     let mut tasks = Vec::new();
     for position in 0..12 {
         let client = &clients[position % 6];
-        let waiting = spawn_waiter(client, &fair(client)).await;
+        let waiting = spawn_waiter(client, &fair_lock(client, "a")).await;
         let served = served.clone();
         tasks.push(tokio::spawn(async move {
             let lease = waiting.await.unwrap();

@@ -2,7 +2,7 @@
 
 use fencelock::{LockOptions, LockState};
 
-use crate::common::{Fixture, expect_soon, lock, ms, on_each_backend, wait_until};
+use crate::common::{Fixture, expect_soon, fair_lock, lock, ms, on_each_backend, wait_until};
 
 on_each_backend!(
     #[ignore = "slow: make test-core"]
@@ -50,7 +50,7 @@ async fn g6_inspect_shows_holder_and_queue(fixture: Fixture) {
         .acquire()
         .await
         .unwrap();
-    let waiting = lock(&client, "a", ms(30_000));
+    let waiting = fair_lock(&client, "a");
     let task = crate::common::spawn_waiter(&client, &waiting).await;
     // 10 ms longer than the time asserted below, because the server's clock measures it.
     tokio::time::sleep(ms(30)).await;

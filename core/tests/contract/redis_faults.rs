@@ -8,7 +8,9 @@ use fencelock_testkit::proxy::Proxy;
 use fencelock_testkit::redis::RedisServer;
 use redis::Value;
 
-use crate::common::{OtherProcess, expect_soon, lock, long_timeouts, ms, spawn_waiter, wait_until};
+use crate::common::{
+    OtherProcess, expect_soon, fair_lock, lock, long_timeouts, ms, spawn_waiter, wait_until,
+};
 
 /// Sends a command line, as redis-cli would, and returns the reply.
 pub(crate) fn cli<T: redis::FromRedisValue>(server: &RedisServer, command: &str) -> T {
@@ -273,7 +275,7 @@ async fn g1_a_stale_notification_grants_nothing() {
     let server = RedisServer::start();
     let client = Client::connect_with(&server.url(), long_timeouts()).await.unwrap();
     let holder = lock(&client, "a", ms(30_000)).acquire().await.unwrap();
-    let waiting = spawn_waiter(&client, &lock(&client, "a", ms(30_000))).await;
+    let waiting = spawn_waiter(&client, &fair_lock(&client, "a")).await;
     let queue = keys(&server).into_iter().find(|k| k.contains("~fl1:q:")).unwrap();
     let value: Vec<String> = cli(&server, &format!("ZRANGE {queue} 0 0"));
     let channel = format!("fencelock:~fl1:w:{}", value[0].split(':').nth(2).unwrap());

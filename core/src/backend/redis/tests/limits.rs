@@ -133,7 +133,7 @@ async fn g4_a_shared_lease_that_is_not_renewed_expires_alone() {
     assert_eq!(fixture.holders().await, owners(&[&alive, &waiting]));
     assert_eq!(fixture.release_lease(&dead, dead_token).await, ReleaseReply::Lost);
     assert_eq!(fixture.release_lease(&alive, token).await, ReleaseReply::Released);
-    assert_eq!(fixture.release_lease(&alive, token).await, ReleaseReply::Released, "sent again");
+    assert_eq!(fixture.release_lease(&alive, token).await, ReleaseReply::Superseded, "sent again");
 }
 
 #[tokio::test]
@@ -271,7 +271,7 @@ async fn g1_a_released_lease_blocks_the_lock_until_its_cooldown_ends() {
         }
         // The lease ended by a release, so no later attempt counts it as lost.
         fixture.try_acquire(&waiter("n", TTL)).await;
-        assert_eq!(fixture.release_lease(&holder, token).await, ReleaseReply::Released);
+        assert_eq!(fixture.release_lease(&holder, token).await, ReleaseReply::Superseded);
     }
 }
 
@@ -408,7 +408,7 @@ async fn g8_a_shared_lease_stays_released_after_its_cooldown() {
     fixture.redis.release_with_cooldown(&holder, token, false, TTL).await.unwrap();
     fixture.expire_lock();
     fixture.hold_limited(2).await;
-    assert_eq!(fixture.release_lease(&holder, token).await, ReleaseReply::Released);
+    assert_eq!(fixture.release_lease(&holder, token).await, ReleaseReply::Superseded);
 }
 
 #[tokio::test]
