@@ -128,12 +128,14 @@ public @interface Locked {
     boolean shared() default false;
 
     /**
-     * Sets whether callers get the lock in order across instances. With false, an instance passes
-     * the lock among its own waiting threads without a request, for up to 16 callers or 100 ms.
+     * Sets whether callers get the lock in FIFO order across instances. By default, instances take
+     * turns, which is faster under contention: an instance passes the lock among its own waiting
+     * threads, for up to 16 callers or 100 ms. Locks with {@link #shared}, {@link #limit} or {@link
+     * #minHold} are always fair.
      *
-     * @return false for a hot name; not with {@link #shared}, {@link #limit} or {@link #minHold}
+     * @return true for FIFO order
      */
-    boolean fair() default true;
+    boolean fair() default false;
 
     /**
      * The shortest time for which the name stays taken, counted from the acquire. To run a short

@@ -136,8 +136,13 @@ class LockedMistakesTest {
         public void sharedWithLimit() {}
 
         @Locked(value = "a", fair = false, shared = true)
-        @Reports("fair=false can't be combined with shared")
-        public void unfairReader() {}
+        public void validReader() {}
+
+        @Locked(value = "a", fair = false, limit = 2)
+        public void validSemaphore() {}
+
+        @Locked(value = "a", fair = false, minHold = "1m")
+        public void validJob() {}
 
         @Locked(value = "a", shared = true, fence = true)
         @Reports("needs an exclusive lock")
