@@ -43,7 +43,7 @@ impl Lease {
 
     /// Disables the warning "lease lost" for this lease. Its renewals continue.
     ///
-    /// Bindings call this before they pass the lock's key on to another library.
+    /// Bindings call this for a lease that its holder may leave to expire.
     #[doc(hidden)]
     pub fn expect_loss(&self) {
         self.0.leases.iter().for_each(|held| held.expect_loss());

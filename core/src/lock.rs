@@ -175,19 +175,6 @@ impl Lock {
         self.acquire().await?.with(work).await
     }
 
-    /// Asks Redis in the background to hand the lock to its first waiter, if the lock is free.
-    ///
-    /// Call it after another library has deleted the lock's key. Otherwise the waiter finds out at
-    /// its next poll.
-    ///
-    /// # Errors
-    ///
-    /// Returns `Closed` if the client is closed. A failed request is only logged.
-    #[doc(hidden)]
-    pub fn hand_over_if_free(&self) -> Result<()> {
-        self.spec.hand_over_if_free(self.handle.inner()?)
-    }
-
     /// Waits for the lock, runs `work` in a fenced database transaction, commits and releases the
     /// lock.
     ///

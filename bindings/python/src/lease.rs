@@ -82,11 +82,6 @@ impl Lease {
         self.0.abandon();
     }
 
-    /// Disables the warning "lease lost" for this lease.
-    fn expect_loss(&self) {
-        self.0.expect_loss();
-    }
-
     /// Keeps a forgotten lease until it ends. Returns false when the process is ending.
     fn keep(&self) -> bool {
         self.0.keep()

@@ -48,8 +48,4 @@ impl Lock {
     fn try_acquire(&self, trace: Option<String>) -> Call {
         Call::new(self.0.try_acquire(trace))
     }
-
-    fn hand_over_if_free(&self) -> Result<(), CallError> {
-        Ok(self.0.hand_over_if_free()?)
-    }
 }

@@ -104,18 +104,8 @@ def test_blocking_calls_wait_through_the_hub_of_gevent(fork_url: str, name: str,
         program.end()
 
 
-RENEWAL = """
-import redis
-from fencelock.compat import RedisLock
-server = redis.Redis.from_url(url.partition("?")[0])
-with RedisLock(server, name, timeout=3):
-    for _ in range(80):
-        assert server.blpop(name + "-empty", 0.05) is None
-"""
-
-
 @pytest.mark.parametrize("thread", [False, True])
-def test_waits_and_renewals_work_with_any_threads(redis_url: str, name: str, thread: bool) -> None:
+def test_waits_work_with_any_threads(redis_url: str, name: str, thread: bool) -> None:
     prelude = PRELUDE.replace("patch_all()", f"patch_all(thread={thread})")
-    with Program(prelude + CASES["greenlets take turns"] + RENEWAL, redis_url, name) as program:
+    with Program(prelude + CASES["greenlets take turns"], redis_url, name) as program:
         program.end()

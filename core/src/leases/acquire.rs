@@ -9,14 +9,12 @@ use super::client_handle::ClientHandle;
 use super::client_inner::ClientInner;
 use super::counters::{Counters, WaitOutcome};
 use super::guard::LeaseGuard;
-use super::release::Withdrawal;
 use super::wait::{Acquire, AcquireArgs};
 use crate::config::settings::Settings;
 use crate::error::{Error, Result};
 use crate::name::Name;
 use crate::options::LockOptions;
-use crate::protocol::messages::{AcquireMode, LockRequest, Predecessor};
-use crate::protocol::owner::OwnerId;
+use crate::protocol::messages::{AcquireMode, Predecessor};
 use crate::runtime::clock::Instant;
 
 /// The validated names and options of a lock.
@@ -150,26 +148,6 @@ impl LockSpec {
             }
         }
         Error::timeout(&self.names[0], waited)
-    }
-
-    /// Withdraws a waiter that never queued. Redis hands a free lock over after each withdrawal.
-    pub(crate) fn hand_over_if_free(&self, client: &Arc<ClientInner>) -> Result<()> {
-        client.check_usable()?;
-        for name in &self.names {
-            let waiter = Arc::new(LockRequest {
-                owner: OwnerId::random(),
-                name: name.clone(),
-                ttl: self.options.ttl,
-                limit: self.options.holder_limit(),
-                metadata: "".into(),
-                missed_claim: false,
-            });
-            let request_timeout = client.settings.retry_interval();
-            let entries = [None, None];
-            Withdrawal { waiter, in_flight: None, tombstone: false, request_timeout, entries }
-                .run_in_background(client);
-        }
-        Ok(())
     }
 
     fn counters(&self, client: &ClientInner, name: &Name) -> Arc<Counters> {
