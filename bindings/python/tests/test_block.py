@@ -119,11 +119,11 @@ def test_g1_a_block_finds_its_lease_while_another_thread_leaves(
                 lock._open[:] = [block for block in lock._open if block[0] is not self]
             return other is self
 
-    owners = iter([Leaving(), "second", "third", "second"])
-    monkeypatch.setattr("fencelock._block.current_owner", lambda: next(owners))
     with fencelock.connect("memory:leaving") as client:
         lock = client.lock("a", limit=3)
         leases = [lock.__enter__() for _ in range(3)]
+        lock._open[:] = zip([Leaving(), "second", "third"], leases, strict=True)
+        monkeypatch.setattr("fencelock._lock.current_owner", lambda: "second")
         lock.__exit__(None, None, None)
         assert [lease.held for lease in leases] == [True, False, True]
 

@@ -65,7 +65,7 @@ def test_public_names_have_docstrings_and_reprs() -> None:
         assert repr(client) == "<fencelock.Client>"
         lock = client.lock("a")
         assert repr(lock) == "<fencelock.Lock 'a'>"
-        assert repr(client.rlock("a")) == "<fencelock.RLock 'a'>"
+        assert repr(client.rlock("a")) == "<fencelock.Lock 'a' reentrant>"
         lease = lock.acquire()
         assert repr(lease) == f"<fencelock.Lease 'a' token={lease.token} held>"
         assert len(lease.owner) == 32 and lease.name == lock.name == "a"

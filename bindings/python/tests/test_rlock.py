@@ -223,7 +223,7 @@ def expect_loss(call: Callable[[], object]) -> None:
         call()
 
 
-REPORTS: dict[str, Callable[[fencelock.RLock, fencelock.Lease], object]] = {
+REPORTS: dict[str, Callable[[fencelock.Lock, fencelock.Lease], object]] = {
     "lock.held": lambda lock, _: lock.held,
     "lease.held": lambda _, lease: lease.held,
     "remaining": lambda _, lease: lease.remaining,
@@ -267,3 +267,15 @@ def test_a_task_starts_afresh_after_its_block_has_lost_the_lock() -> None:
 
     with fencelock.connect("memory:") as client:
         asyncio.run(main(client))
+
+
+def test_g2_only_the_owners_own_check_counts_as_seeing_the_loss() -> None:
+    with fencelock.connect("memory:") as client:
+        lock = client.rlock("a")
+        outer = lock.acquire()
+        lose_unnoticed(client, outer)
+        with client.lock("a"), client.rlock("b"):
+            assert "not held" in repr(outer)
+        with pytest.raises(LockLost), lock:
+            raise AssertionError("the body would rely on stale reads of the outer code")
+        expect_loss(lock.release)

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 import fencelock
-from fencelock import Lock, RLock
+from fencelock import Lock
 from support import wait_until
 
 pytestmark = pytest.mark.slow
@@ -65,33 +65,33 @@ ENTER = fencelock.Lease.__enter__.__code__
 FIRST_LINE = {ENTER: ENTER.co_firstlineno + 1}
 
 
-def lock_block(lock: Lock, _: RLock) -> None:
+def lock_block(lock: Lock, _: Lock) -> None:
     with lock:
         pass
 
 
-def rlock_block(_: Lock, rlock: RLock) -> None:
+def rlock_block(_: Lock, rlock: Lock) -> None:
     with rlock, rlock:
         pass
 
 
-def lease_block(lock: Lock, _: RLock) -> None:
+def lease_block(lock: Lock, _: Lock) -> None:
     with lock.acquire():
         pass
 
 
-def hold_block(_: Lock, rlock: RLock) -> None:
+def hold_block(_: Lock, rlock: Lock) -> None:
     with rlock.acquire():
         pass
 
 
-def skipping_job(lock: Lock, _: RLock) -> None:
+def skipping_job(lock: Lock, _: Lock) -> None:
     lock.skip_if_locked(lambda: None)()
 
 
 @pytest.mark.parametrize("block", [lock_block, rlock_block, lease_block, hold_block, skipping_job])
 def test_g7_a_handler_that_raises_at_any_moment_of_a_block_leaves_nothing(
-    block: Callable[[Lock, RLock], None],
+    block: Callable[[Lock, Lock], None],
 ) -> None:
     kept = []  # Sentry keeps tracebacks, too
     with fencelock.connect("memory:") as client:

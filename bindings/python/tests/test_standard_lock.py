@@ -1,4 +1,4 @@
-"""The habits of ``threading``, redis-py and kazoo work on ``Lock`` and ``RLock``."""
+"""The habits of ``threading``, redis-py and kazoo work on ``lock`` and ``rlock``."""
 
 import asyncio
 import gc
@@ -18,15 +18,18 @@ from fencelock import Client, InvalidArgument, Lock, LockLost, LockTimeout, NotO
 from support import HANG_TIMEOUT, Program
 
 INAPPLICABLE = {
-    "test_different_thread": "a thread must not free the lease of another",
-    "test_reacquire": "it also releases from another thread",
     "test_timeout": "a timeout raises, so unchecked code never runs unlocked; 10 years at most",
     "test_state_after_timeout": "a timeout raises",
     "test_repr": "the state is on the server, and repr does no I/O",
     "test_locked_repr": "the same",
     "test_at_fork_reinit": "it calls a private method of CPython",
+    "test__is_owned": "the same",
+    "test_recursion_count": "the same",
+    "test_release_save_unacquired": "the same",
 }
-"""The tests of CPython's ``LockTests`` that can't apply, and why."""
+"""The tests of CPython that can't apply, and why."""
+RELEASE_IN_ANOTHER_THREAD = {"test_different_thread", "test_reacquire"}
+"""In ``LockTests``, these tests free the lease of another thread, which fencelock forbids."""
 
 CPYTHON_TESTS = """
 import logging, sys, unittest, uuid
@@ -36,21 +39,24 @@ import fencelock
 logging.disable()  # some tests never release
 client = fencelock.connect(sys.argv[1])
 
-class Tests(lock_tests.LockTests):
-    locktype = staticmethod(lambda: client.lock(str(uuid.uuid4())))
+class Tests(getattr(lock_tests, sys.argv[3])):
+    locktype = staticmethod(lambda: getattr(client, sys.argv[2])(str(uuid.uuid4())))
 
 result = unittest.TestResult()
-unittest.TestSuite(map(Tests, sys.argv[2:])).run(result)
+unittest.TestSuite(map(Tests, sys.argv[4:])).run(result)
 assert result.wasSuccessful(), result.errors + result.failures
 """
 
 
 @pytest.mark.slow
-def test_cpythons_own_lock_tests_pass(url: str) -> None:
+@pytest.mark.parametrize(("kind", "tests"), [("lock", "LockTests"), ("rlock", "RLockTests")])
+def test_cpythons_own_lock_tests_pass(url: str, kind: str, tests: str) -> None:
     suite = pytest.importorskip("test.lock_tests", reason="this Python comes without its tests")
-    names = set(unittest.TestLoader().getTestCaseNames(suite.LockTests)) - INAPPLICABLE.keys()
+    names = set(unittest.TestLoader().getTestCaseNames(getattr(suite, tests))) - INAPPLICABLE.keys()
+    if kind == "lock":
+        names -= RELEASE_IN_ANOTHER_THREAD
     assert len(names) >= 10
-    with Program(CPYTHON_TESTS, url, *names) as program:
+    with Program(CPYTHON_TESTS, url, kind, tests, *names) as program:
         program.end()
 
 

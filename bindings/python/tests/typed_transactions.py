@@ -16,7 +16,7 @@ from sqlalchemy import Connection, Engine
 from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine, AsyncSession, async_sessionmaker
 from sqlalchemy.orm import Session, scoped_session, sessionmaker
 
-from fencelock import Lease, Lock, RLock, Transaction, current_lease
+from fencelock import Lease, Lock, Transaction, current_lease
 
 Row = tuple[Any, ...]
 Target = TypeVar("Target")
@@ -57,7 +57,7 @@ def targets(lock: Lock) -> None:
     assert_type(block(OwnAdapter()), Transaction[bytes])
 
 
-async def forms(lease: Lease, lock: RLock, engine: Engine, pool: AsyncEngine) -> None:
+async def forms(lease: Lease, lock: Lock, engine: Engine, pool: AsyncEngine) -> None:
     with lease.transaction(engine, timeout=1, evict_stale=True) as connection:
         assert_type(connection, Connection)
         assert_type(current_lease(), Lease)

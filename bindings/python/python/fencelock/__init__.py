@@ -40,7 +40,6 @@ from ._info import (
 from ._lease import Lease, Lost
 from ._lock import Lock
 from ._native import __version__
-from ._rlock import RLock
 from ._transactional import Transactional
 
 if TYPE_CHECKING:
@@ -83,7 +82,6 @@ __all__ = [
     "LockTimeout",
     "Lost",
     "NotOwner",
-    "RLock",
     "Stats",
     "Transaction",
     "Transactional",

@@ -18,8 +18,7 @@ class HeldLock(Protocol):
 
     @property
     def name(self) -> str: ...
-    @property
-    def held(self) -> bool: ...
+    def _is_open(self) -> bool: ...
 
 
 class Bridge:
@@ -128,7 +127,7 @@ def used_by_running_loop(name: str) -> bool:
     if loop is None:
         return False
     found = bridge(loop)
-    is_held = any(lease.name == name and lease.held for lease in found.leases)
+    is_held = any(lease.name == name and lease._is_open() for lease in found.leases)
     return is_held or name in found.awaited_locks.values()
 
 

@@ -1,20 +1,19 @@
 """The connections to one backend."""
 
 import builtins
-import math
 from collections.abc import Coroutine, Iterable
 from datetime import timedelta
-from types import TracebackType
 from typing import Any, TypedDict
+from weakref import WeakKeyDictionary
 
 from . import _exit, _native
 from ._aio import no_op, run, run_uncancellable
 from ._caller import active_trace
+from ._hold import Owned
 from ._info import Guarantee, LockInfo, Stats, from_json
 from ._lease import Lease, wait_for_lease
 from ._lock import Lock
 from ._python310 import Self, Unpack
-from ._rlock import OwnedLeases, RLock
 from ._wait import wait
 
 
@@ -143,7 +142,7 @@ class Client:
 
     def __init__(self, native: _native.Client) -> None:
         self._native = native
-        self._owned_leases = OwnedLeases()
+        self._holds: WeakKeyDictionary[object, Owned] = WeakKeyDictionary()
 
     def lock(self, name: str, **options: Unpack[LockOptions]) -> Lock:
         """Creates a lock. No I/O. ``options``: see ``LockOptions``.
@@ -152,7 +151,7 @@ class Client:
 
         Raises InvalidArgument, or Unsupported if the backend lacks an option.
         """
-        return self._lock("lock", [name], options)
+        return Lock(self._native, [name], _check_option_names("lock", options, LockOptions))
 
     def lock_all(self, names: Iterable[str], **options: Unpack[LockOptions]) -> Lock:
         """Creates a lock over several names, which it acquires together or not at all.
@@ -163,17 +162,23 @@ class Client:
         """
         if isinstance(names, str):
             raise TypeError("names must be several strings, not one")
-        return self._lock("lock_all", list(names), options)
+        given = _check_option_names("lock_all", options, LockOptions)
+        return Lock(self._native, list(names), given)
 
-    def rlock(self, name: str, **options: Unpack[LockOptions]) -> RLock:
-        """Creates a reentrant lock, owned by the current task, or by the thread if no task runs."""
-        lock = self._lock("rlock", [name], options)
-        limit = math.inf if options.get("shared") else options.get("limit") or 1
-        return RLock(lock, self._owned_leases, options.get("renew", True), limit)
+    def rlock(self, name: str, **options: Unpack[LockOptions]) -> Lock:
+        """Creates a reentrant lock, owned by the current task, or by the thread if no task runs.
 
-    def _lock(self, function: str, names: builtins.list[str], options: LockOptions) -> Lock:
-        given = _check_option_names(function, options, LockOptions)
-        return Lock(self._native, names, given)
+        It takes the options of ``lock``. The owner may acquire it again, also through another
+        ``rlock`` of this client and name, and must release it as often. Each acquire returns a
+        lease that releases exactly that hold. An owner with a shared lease can't acquire an
+        exclusive one, and gets InvalidArgument.
+
+        After a loss, releasing a hold raises LockLost. So does an acquire, until the lease's blocks
+        have ended and the owner has seen the loss, for example through ``held`` or a LockLost.
+        With ``renew=False``, the owner can always acquire the lock again.
+        """
+        given = _check_option_names("rlock", options, LockOptions)
+        return Lock(self._native, [name], given, self._holds)
 
     def resume(self, detached: str) -> Lease:
         """Takes over the lease behind a string from ``Lease.detach``. Only one resume succeeds.
@@ -185,11 +190,11 @@ class Client:
         string is damaged, or comes from another kind of backend, prefix or collection. The other
         errors are those of ``acquire`` without a timeout.
         """
-        return wait_for_lease(self._resume_call(detached), Lease)
+        return wait_for_lease(self._resume_call(detached), lambda new: Lease(new, self._native))
 
     async def resume_async(self, detached: str) -> Lease:
         """``resume`` for asyncio. A cancelled call releases the lock if it has taken the lease."""
-        return Lease(await run(self._resume_call(detached)))
+        return Lease(await run(self._resume_call(detached)), self._native)
 
     def _resume_call(self, detached: str) -> _native.Call:
         _exit.register()
@@ -276,23 +281,13 @@ class Client:
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(
-        self,
-        exc_type: type[BaseException] | None,
-        exc: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    def __exit__(self, *exc_info: object) -> None:
         self.close()
 
     async def __aenter__(self) -> Self:
         return self
 
-    async def __aexit__(
-        self,
-        exc_type: type[BaseException] | None,
-        exc: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    async def __aexit__(self, *exc_info: object) -> None:
         await self.close_async()
 
     def __repr__(self) -> str:

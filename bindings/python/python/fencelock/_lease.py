@@ -2,14 +2,15 @@
 
 import asyncio
 import logging
-from collections.abc import Callable, Coroutine
-from contextlib import AbstractContextManager, nullcontext
+from collections.abc import Callable, Coroutine, Iterator
+from contextlib import AbstractContextManager, contextmanager
 from datetime import timedelta
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from . import _native
 from ._aio import bridge, no_op, register_lease, run, run_uncancellable, running_loop
+from ._enclosing import enter_block
 from ._errors import Closed, FencelockError, Forked, LockLost, Unavailable
 from ._exit_guard import guarded_exit, pending_exit
 from ._python310 import Self, add_note, cancelling, uncancel
@@ -80,9 +81,9 @@ class Lease(Transactional):
     write.
     """
 
-    __slots__ = ("__weakref__", "_body", "_has_block", "_is_released", "_native", "_released_depth")
-
-    def __init__(self, native: _native.Lease) -> None:
+    def __init__(self, native: _native.Lease, client: object, limit: float = 1) -> None:
+        self._client = client
+        self._limit = limit
         self._body: _CancelOnLoss | None = None
         self._has_block = False
         self._is_released = False
@@ -92,7 +93,7 @@ class Lease(Transactional):
         register_lease(self)
 
     def __del__(self) -> None:
-        if hasattr(self, "_native") and self.held and self._native.keep():
+        if hasattr(self, "_native") and self._is_open() and self._native.keep():
             _log.warning(
                 'lock "%s" stays held: its lease was dropped without release(). '
                 "Write `with lock:`, or keep the lease and release it",
@@ -131,12 +132,14 @@ class Lease(Transactional):
 
         Exact even right after a pause of the whole process. False in a forked child.
         """
-        return self._native.held
+        if not (is_held := self._native.held):
+            self._note_loss_seen()
+        return is_held
 
     @property
     def remaining(self) -> float:
         """Seconds for which the lock is guaranteed to stay yours, even if renewals fail."""
-        return self._native.remaining
+        return self._native.remaining if self.held else 0.0
 
     @property
     def lost(self) -> Lost:
@@ -148,6 +151,8 @@ class Lease(Transactional):
 
         Raises Forked in a forked child.
         """
+        if not self._native.held:
+            self._note_loss_seen()
         self._native.check()
 
     def renew(self, ttl: float | timedelta | None = None) -> None:
@@ -159,11 +164,13 @@ class Lease(Transactional):
         Raises LockLost when the lock is no longer yours. Raises Unavailable after an outage of
         30 s; the lease then lasts until its deadline. Raises Forked.
         """
-        wait(self._native.renew(ttl))
+        with self._noting_loss():
+            wait(self._native.renew(ttl))
 
     async def renew_async(self, ttl: float | timedelta | None = None) -> None:
         """``renew`` for asyncio. A cancelled call may still extend the lease."""
-        await run(self._native.renew(ttl))
+        with self._noting_loss():
+            await run(self._native.renew(ttl))
 
     def detach(self) -> str:
         """Stops the renewals, and returns a string for ``Client.resume`` in any process.
@@ -173,7 +180,7 @@ class Lease(Transactional):
 
         Raises Unsupported unless this is an exclusive lease of one name, on Redis without a quorum,
         MongoDB or ``memory:``. Raises InvalidArgument inside a ``transaction``, or if you hold an
-        ``RLock`` twice. Raises the errors of ``renew``. A failed call doesn't end the lease.
+        ``rlock`` twice. Raises the errors of ``renew``. A failed call doesn't end the lease.
         """
         with self._detaching():
             return str(wait(self._native.detach()))
@@ -184,7 +191,18 @@ class Lease(Transactional):
             return str(await run(self._native.detach()))
 
     def _detaching(self) -> AbstractContextManager[None]:
-        return nullcontext()
+        return self._noting_loss()
+
+    @contextmanager
+    def _noting_loss(self) -> Iterator[None]:
+        try:
+            yield
+        except LockLost:
+            self._note_loss_seen()
+            raise
+
+    def _note_loss_seen(self) -> None:
+        """Records that the caller knows of the lease's end, which matters to a reentrant lock."""
 
     def _native_for_fence(self) -> _native.Lease:
         return self._native
@@ -224,9 +242,13 @@ class Lease(Transactional):
         """Releases the lease in the background, without an error for the caller."""
         self._native.abandon()
 
+    def _enter_block(self) -> None:
+        self._has_block = True
+        enter_block(self)
+
     def _enter_task(self) -> None:
         """Makes the loss of the lease cancel the current task from now on."""
-        self._has_block = True
+        self._enter_block()
         self._body = _CancelOnLoss(self._native)
 
     def __enter__(self) -> Self:
@@ -235,7 +257,7 @@ class Lease(Transactional):
             if statement is not None:
                 statement.when_dropped = self._release_if_held
             self.check()
-            self._has_block = True
+            self._enter_block()
             return self
         except BaseException:
             self._release_if_held()
@@ -294,17 +316,23 @@ class Lease(Transactional):
                     "Write `await lock.acquire_async()` or `async with lock:`"
                 )
 
-    def _check_lost(self) -> None:
+    def _is_open(self) -> bool:
+        """Returns ``held``, without counting a loss as seen by the caller."""
+        return not self._is_released and self._native.held
+
+    def _is_lost(self) -> bool:
         try:
-            lost = self._native.watch.is_lost()
+            return self._native.watch.is_lost()
         except Forked:
-            return
-        if lost:
+            return False
+
+    def _check_lost(self) -> None:
+        if self._is_lost():
             self._native.abandon()
             self._native.check()
 
     def __repr__(self) -> str:
-        state = "held" if self.held else "not held"
+        state = "held" if self._is_open() else "not held"
         return f"<fencelock.Lease {self.name!r} token={self.token} {state}>"
 
 

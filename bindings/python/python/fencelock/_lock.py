@@ -1,141 +1,465 @@
-"""A name plus options."""
+"""The lock, with its methods, its blocks and its decorators."""
+
+from __future__ import annotations
 
 import functools
-import weakref
-from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Any, TypeVar
+import inspect
+import logging
+import math
+from collections.abc import Callable, Coroutine
+from datetime import timedelta
+from typing import Any, Final, Literal, NoReturn, ParamSpec, TypeAlias, TypeVar, overload
+from weakref import WeakKeyDictionary
 
 from . import _exit, _native
 from ._aio import run, used_by_running_loop
-from ._block import LOCK_TIMEOUT, Block, Timeout, check_not_kept
 from ._caller import active_trace, current_owner, link
-from ._errors import InvalidArgument
+from ._enclosing import check_no_self_wait
+from ._errors import InvalidArgument, LockTimeout, NotOwner
+from ._exit_guard import guarded_exit, pending_exit
+from ._hold import DETACHED, Hold, Owned
 from ._info import LockInfo, from_json
 from ._lease import Lease, wait_for_lease
+from ._template import NameTemplate
 from ._transactional import Transactional
 from ._wait import wait
 
-Wrapped = TypeVar("Wrapped", bound=Lease)
+_log = logging.getLogger("fencelock")
+
+Arguments = ParamSpec("Arguments")
+Result = TypeVar("Result")
 
 
-def wrap_optional(
-    make: Callable[[_native.Lease], Wrapped],
-) -> Callable[[_native.Lease | None], Wrapped | None]:
-    """Wraps the result of ``try_acquire``. None stays None."""
-    return lambda native: None if native is None else make(native)
+class UseLockTimeout:
+    """The type of the default ``timeout`` of a call: the lock's own timeout applies."""
+
+    def __repr__(self) -> str:
+        return "<the lock's own>"
 
 
-def wrap_and_link(native: _native.Lease, make: Callable[[_native.Lease], Wrapped]) -> Wrapped:
-    """Wraps the result of ``acquire``, and links the active span to the previous holder."""
-    lease = make(native)
-    link(native)
-    return lease
+LOCK_TIMEOUT: Final = UseLockTimeout()
+
+Timeout: TypeAlias = float | timedelta | UseLockTimeout | None
 
 
-class Lock(Block, Transactional):
+class Lock(Transactional):
     """A lock: a name plus options. Creating a lock doesn't acquire anything.
 
     ``Client.lock`` returns it. You can use it repeatedly, and share it between threads and tasks,
-    which then exclude each other. It isn't reentrant; ``Client.rlock`` is.
+    which then exclude each other. Only a lock from ``Client.rlock`` is reentrant.
 
-    ``acquire`` and ``release`` work as in ``threading``, with two exceptions. A wait that times out
-    raises LockTimeout. Only the task or thread that has acquired this object can release it.
+    ::
+
+        with lock as lease: ...
+        async with lock as lease: ...
+
+        @lock
+        def function(): ...
+
+    Entering acquires the lock. It raises the errors of ``acquire``, and the body then doesn't run.
+
+    Leaving releases the lock, and raises ``LockLost`` if the lease was lost. If the body raised an
+    error, you get that error, with the loss attached. If the backend doesn't reply to the release,
+    you get a warning in the log instead of an error. The release then continues in the background
+    until the deadline.
+
+    In an ``async with``, the loss of the lease cancels the task that runs the body. The block then
+    raises ``LockLost``.
     """
 
-    __slots__ = ("__dict__", "__weakref__", "_client", "_leases", "_native", "_options")
-
-    def __init__(self, client: _native.Client, names: list[str], options: dict[str, Any]) -> None:
+    def __init__(
+        self,
+        client: _native.Client,
+        names: list[str],
+        options: dict[str, Any],
+        holds: WeakKeyDictionary[object, Owned] | None = None,
+    ) -> None:
         self._client = client
         self._options = options
         self._native = client.lock(names, options)
-        # The leases of each owner. A forgotten lease warns when its owner or this object is gone.
-        self._leases: weakref.WeakKeyDictionary[object, list[Lease]] = weakref.WeakKeyDictionary()
-        super().__init__(self._native.name)
+        self._name = self._native.name
+        self._limit = math.inf if options.get("shared") else options.get("limit") or 1
+        self._is_reentrant = holds is not None
+        # Reentrant locks share their client's table, so that two objects of one name agree.
+        # A forgotten lease warns when its owner or this table is gone.
+        self._leases = WeakKeyDictionary() if holds is None else holds
+        # The open blocks, each with the task or thread that entered it. Two threads that share a
+        # lock object must never release each other's lease.
+        self._open: list[tuple[object, Lease]] = []
 
-    if not TYPE_CHECKING:  # pdoc omits the methods of a private base class
-        acquire = Block.acquire
-        acquire_async = Block.acquire_async
-        try_acquire_async = Block.try_acquire_async
-        release = Block.release
-        release_async = Block.release_async
-        skip_if_locked = Block.skip_if_locked
+    @property
+    def name(self) -> str:
+        """The name of the lock."""
+        return self._name
 
-    def _derive(self, names: list[str], **changed_options: Any) -> "Lock":
-        return Lock(self._client, names, self._options | changed_options)
+    @property
+    def held(self) -> bool:
+        """True while the current task or thread holds the lock through this object. No I/O."""
+        return any(lease.held for lease in self._unreleased(current_owner()))
 
-    def _acquire(self, timeout: Timeout) -> Lease:
-        return self._wait(timeout, functools.partial(self._add_lease, current_owner()))
+    @overload
+    def acquire(self, blocking: Literal[True] | None = None, timeout: Timeout = ...) -> Lease: ...
+    @overload
+    def acquire(self, blocking: bool, timeout: Timeout = ...) -> Lease | Literal[False]: ...
 
-    async def _acquire_async(self, owner: object, timeout: Timeout) -> Lease:
-        return wrap_and_link(
-            await self._wait_async(timeout), functools.partial(self._add_lease, owner)
+    def acquire(
+        self, blocking: bool | None = None, timeout: Timeout = LOCK_TIMEOUT
+    ) -> Lease | Literal[False]:
+        """Waits for the lock, without the GIL, and returns the lease. Ctrl-C works.
+
+        ``blocking=False`` works like ``try_acquire``, but returns False if the lock is busy.
+
+        ``timeout`` in seconds or as a timedelta: 0 = one attempt, None = wait forever, default =
+        the lock's own. Next to ``blocking``, -1 means None, as in ``threading``. The first attempt
+        always gets its reply, within the request timeout. Apart from that, the call returns within
+        ``timeout`` + 50 ms.
+
+        Raises LockTimeout where ``threading`` returns False after a wait. Raises AuthFailed,
+        Conflict, Unsupported, Closed, InvalidArgument. Raises Unavailable when an outage lasts
+        until the timeout, or for 30 s without one. A failed acquire leaves nothing behind.
+
+        Without a timeout, it raises InvalidArgument instead of waiting forever for an enclosing
+        block of the same thread and client. In a coroutine, use ``async with``, because this call
+        blocks the event loop. It raises InvalidArgument instead of waiting for a task of that loop.
+        """
+        owner, timeout = current_owner(), self._check_timeout(blocking, timeout)
+        if blocking is False:
+            return self.try_acquire() or False
+        return self._reenter(owner) or self._wait(owner, timeout)
+
+    def _wait(self, owner: object, timeout: Timeout) -> Lease:
+        call = self._acquire_call(timeout)
+        seconds = self._native.timeout if timeout is LOCK_TIMEOUT else timeout
+        if seconds is None:
+            check_no_self_wait(owner, self._client, self._native.names, self._limit)
+        if seconds == 0 or not used_by_running_loop(self._name):
+            return wait_for_lease(call, functools.partial(self._wrap, owner))
+        if lease := self.try_acquire():
+            return lease
+        raise InvalidArgument(
+            f'lock "{self._name}": a task of this event loop uses it, and a blocking call would '
+            "stop that task: use `async with lock:` or `await lock.acquire_async()`"
         )
 
-    def _add_lease(self, owner: object, native: _native.Lease) -> Lease:
-        """Wraps a new lease of the owner, and forgets the owner's leases that have ended."""
-        lease = Lease(native)
-        self._leases[owner] = [old for old in self._leases.get(owner, ()) if old.held] + [lease]
-        return lease
+    @overload
+    def acquire_async(
+        self, blocking: Literal[True] | None = None, timeout: Timeout = ...
+    ) -> Coroutine[Any, Any, Lease]: ...
+    @overload
+    def acquire_async(
+        self, blocking: bool, timeout: Timeout = ...
+    ) -> Coroutine[Any, Any, Lease | Literal[False]]: ...
 
-    def _unreleased(self, owner: object) -> list[Lease]:
-        return [lease for lease in self._leases.get(owner, ()) if not lease._is_released]
+    # This can't be an `async def`. Up to Python 3.11, `wait_for` runs a coroutine in a new task,
+    # and that task would own the lock.
+    def acquire_async(
+        self, blocking: bool | None = None, timeout: Timeout = LOCK_TIMEOUT
+    ) -> Coroutine[Any, Any, Lease | Literal[False]]:
+        """``acquire`` for asyncio. The owner is the task that calls it.
 
-    def _wait(self, timeout: Timeout, make: Callable[[_native.Lease], Wrapped]) -> Wrapped:
-        call = self._acquire_call(timeout)
-        is_one_attempt = (self._native.timeout if timeout is LOCK_TIMEOUT else timeout) == 0
-        if is_one_attempt or not used_by_running_loop(self.name):
-            return wait_for_lease(call, lambda native: wrap_and_link(native, make))
-        lease = wait_for_lease(self._try_acquire_call(), wrap_optional(make))
-        if lease is None:
-            raise InvalidArgument(
-                f'lock "{self.name}": a task of this event loop uses it, and a blocking call would '
-                "stop that task: use `async with lock:` or `await lock.acquire_async()`"
+        It never blocks the loop. A cancelled call leaves nothing behind.
+        """
+        timeout = self._check_timeout(blocking, timeout)
+        if blocking is False:
+            return self._try_acquire_async(current_owner(), False)
+        return self._acquire_async(current_owner(), timeout)
+
+    async def _acquire_async(self, owner: object, timeout: Timeout) -> Lease:
+        # Enclosing blocks aren't checked, because `asyncio.timeout` may limit this wait.
+        hold = self._reenter(owner)
+        return hold or self._wrap(owner, await run(self._acquire_call(timeout), self._name))
+
+    def _check_timeout(self, blocking: object, timeout: Timeout) -> Timeout:
+        """Returns the timeout of an acquire, after a check that it agrees with ``blocking``."""
+        if isinstance(timeout, timedelta):
+            timeout = timeout.total_seconds()
+        elif blocking is not None and timeout == -1:
+            timeout = None
+        if blocking is not None and not isinstance(blocking, bool):
+            raise TypeError(
+                f'lock "{self._name}": blocking must be True or False, not {blocking!r}. '
+                "To limit the wait, pass `timeout=`"
             )
-        return lease
-
-    def _wait_async(self, timeout: Timeout) -> Awaitable[_native.Lease]:
-        return run(self._acquire_call(timeout), self._name)
-
-    def _acquire_call(self, timeout: Timeout) -> _native.Call:
-        if (self._native.timeout if timeout is LOCK_TIMEOUT else timeout) != 0:
-            check_not_kept(self._client, self._native)
-        return self._native_for_call().acquire(timeout is LOCK_TIMEOUT, timeout, active_trace())
-
-    def _try_acquire_call(self) -> _native.Call:
-        return self._native_for_call().try_acquire(active_trace())
-
-    def _native_for_call(self) -> _native.Lock:
-        _exit.register()  # at each use, because this process may be a new fork
-        return self._native
+        if blocking is False and timeout not in (LOCK_TIMEOUT, None, 0):
+            raise InvalidArgument(f'lock "{self._name}": pass either blocking=False or a timeout')
+        return timeout
 
     def try_acquire(self) -> Lease | None:
         """Acquires the lock if it is free and has no waiters, else returns None.
 
         It never queues. Raises the errors of ``acquire``, except LockTimeout.
         """
-        wrap = wrap_optional(functools.partial(self._add_lease, current_owner()))
-        return wait_for_lease(self._try_acquire_call(), wrap)
+        owner = current_owner()
+        if self._is_upgrade(self._latest_hold(owner)):
+            return None
+        return self._reenter(owner) or wait_for_lease(
+            self._try_acquire_call(), lambda native: native and self._wrap(owner, native)
+        )
 
-    async def _try_acquire_async(self, owner: object) -> Lease | None:
-        wrap = wrap_optional(functools.partial(self._add_lease, owner))
-        return wrap(await run(self._try_acquire_call()))
+    def try_acquire_async(self) -> Coroutine[Any, Any, Lease | None]:
+        """``try_acquire`` for asyncio. Cancel-safe. The owner is the task that calls it."""
+        return self._try_acquire_async(current_owner(), None)
 
-    def _native_for_fence(self) -> _native.Lock:
-        return self._native
+    async def _try_acquire_async(self, owner: object, busy: Result) -> Lease | Result:
+        if self._is_upgrade(self._latest_hold(owner)):
+            return busy
+        if hold := self._reenter(owner):
+            return hold
+        native = await run(self._try_acquire_call())
+        return busy if native is None else self._wrap(owner, native)
 
-    def _plain_lock(self) -> "Lock":
-        return self
+    def _acquire_call(self, timeout: Timeout) -> _native.Call:
+        _exit.register()  # at each use, because this process may be a new fork
+        return self._native.acquire(timeout is LOCK_TIMEOUT, timeout, active_trace())
+
+    def _try_acquire_call(self) -> _native.Call:
+        _exit.register()
+        return self._native.try_acquire(active_trace())
+
+    def _wrap(self, owner: object, native: _native.Lease) -> Lease:
+        """Records a new lease of the owner, and forgets the owner's leases that have ended."""
+        link(native)
+        owned, latest = self._leases.setdefault(owner, {}), self._latest_hold(owner)
+        # The outer code of a reentrant lock must still get LockLost when it releases.
+        lost = latest._open_holds() if latest and latest._is_lost() else []
+        leases = [old for old in owned.get(self._name, ()) if old._native.held or old in lost]
+        if self._is_reentrant:
+            lease: Lease = Hold(native, self._client, self._limit, owner, owned)
+        else:
+            lease = Lease(native, self._client, self._limit)
+        owned[self._name] = [*leases, lease]
+        return lease
+
+    def _reenter(self, owner: object) -> Hold | None:
+        """Adds a hold if the owner has this reentrant lock. Raises LockLost after a loss."""
+        outer, hold = self._latest_hold(owner), None
+        if outer is None:
+            return None
+        if self._is_upgrade(outer):
+            raise InvalidArgument(
+                f'lock "{self._name}": this task or thread would wait for itself, because it '
+                "already holds a lease that others can share; release that first"
+            )
+        if not outer._native.held:
+            if self._options.get("renew", True):  # otherwise the owner may have let it expire
+                outer._check_may_replace()
+            return None
+        try:
+            hold = Hold(outer._native, self._client, outer._limit, owner, outer._owned)
+            outer._owned.setdefault(self._name, []).append(hold)
+            return hold
+        except BaseException:  # from a signal handler
+            if hold is not None:
+                hold._release_if_held()
+            raise
+
+    def _is_upgrade(self, hold: Hold | None) -> bool:
+        return hold is not None and hold._limit > self._limit and hold._native.held
+
+    def _latest_hold(self, owner: object) -> Hold | None:
+        holds = self._unreleased(owner) if self._is_reentrant else ()
+        return holds[-1] if holds and isinstance(holds[-1], Hold) else None
+
+    def _unreleased(self, owner: object) -> list[Lease]:
+        """Returns the leases that the owner has yet to release, oldest first."""
+        owned = self._leases.get(owner, {})
+        leases = owned.get(self._name) or owned.get(DETACHED, [])
+        return [each for each in leases if each.name == self._name and not each._is_released]
+
+    def release(self) -> None:
+        """Undoes the latest acquire of the current task or thread.
+
+        Raises NotOwner, a RuntimeError, if there is none. To release from another task or thread,
+        use the lease. The other errors are those of ``Lease.release``.
+        """
+        self._lease_to_release().release()
+
+    def release_async(self) -> Coroutine[Any, Any, None]:
+        """``release`` for asyncio. If it is cancelled, it continues in the background."""
+        return self._lease_to_release().release_async()
+
+    def _lease_to_release(self) -> Lease:
+        leases = self._unreleased(current_owner())
+        if not leases:
+            raise NotOwner(
+                f'lock "{self._name}": this task or thread does not hold it through this object. '
+                "To release it elsewhere, keep the result of acquire(), and call its release()"
+            )
+        leases[-1]._released_depth = len(leases)
+        return leases[-1]
 
     def locked(self) -> bool:
         """Returns True unless the lock is free. The result may be out of date when you read it."""
-        infos = (
-            from_json(LockInfo, wait(self._client.inspect(name))) for name in self._native.names
-        )
-        return any(info.state != "free" for info in infos)
+        infos = (wait(self._client.inspect(name)) for name in self._native.names)
+        return any(from_json(LockInfo, info).state != "free" for info in infos)
 
     async def locked_async(self) -> bool:
         """``locked`` for asyncio."""
-        for name in self._native.names:
-            if from_json(LockInfo, await run(self._client.inspect(name))).state != "free":
-                return True
-        return False
+        infos = [await run(self._client.inspect(name)) for name in self._native.names]
+        return any(from_json(LockInfo, info).state != "free" for info in infos)
+
+    def __call__(self, function: Callable[Arguments, Result]) -> Callable[Arguments, Result]:
+        """Decorates a function, ``def`` or ``async def``. Each call runs in its own block.
+
+        ::
+
+            @client.lock("order/{order.id}")
+            def ship(order): ...
+
+        The arguments of each call fill the name's fields, as in ``str.format``. Write ``{{`` and
+        ``}}`` for literal braces. Only decorators fill fields. Decorating raises InvalidArgument if
+        a field names no parameter, and TypeError for a generator.
+        """
+        return self._decorate(function, skips=False)
+
+    @overload
+    def skip_if_locked(
+        self, function: Callable[Arguments, Coroutine[Any, Any, Result]]
+    ) -> Callable[Arguments, Coroutine[Any, Any, Result | None]]: ...
+    @overload
+    def skip_if_locked(
+        self, function: Callable[Arguments, Result]
+    ) -> Callable[Arguments, Result | None]: ...
+
+    def skip_if_locked(self, function: Callable[..., Any]) -> Callable[..., Any]:
+        """Decorates a function as the lock itself does, but a call returns None if it's busy.
+
+        ::
+
+            @client.lock("nightly", max_hold=3600).skip_if_locked
+            def clean_up(): ...
+
+        Use it for periodic jobs. A queue would count a skipped job as done, even if the holder of
+        the lock has died, so let such a job raise LockTimeout and retry it.
+
+        A call only waits if the lock has a ``timeout``. It logs a skip at the level INFO. It still
+        raises Unavailable in an outage, and all errors of the function.
+        """
+        lock = self._derive(self._native.names, timeout=self._native.timeout or 0)
+        return lock._decorate(function, skips=True)
+
+    def _decorate(self, function: Callable[..., Any], skips: bool) -> Callable[..., Any]:
+        if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+            raise TypeError(f"lock {self._name}: a generator can't be decorated, use a block in it")
+        lock_for = self._for_calls_of(function)
+
+        @functools.wraps(function)
+        def locked(*args: Any, **kwargs: Any) -> Any:
+            lock, lease, result = lock_for(args, kwargs), None, None
+            try:
+                with lock as lease:
+                    result = function(*args, **kwargs)
+            except LockTimeout as error:
+                if lease is not None or not skips:
+                    raise
+                _log.info("%s; the call is skipped", error)
+            if inspect.iscoroutine(result):
+                result.close()
+                raise TypeError(
+                    f"lock {self._name}: {function} returned a coroutine, which would run without "
+                    "the lock; decorate the `async def` itself"
+                )
+            return result
+
+        @functools.wraps(function)
+        async def locked_async(*args: Any, **kwargs: Any) -> Any:
+            lock, lease = lock_for(args, kwargs), None
+            try:
+                async with lock as lease:
+                    return await function(*args, **kwargs)
+            except LockTimeout as error:
+                if lease is not None or not skips:
+                    raise
+                _log.info("%s; the call is skipped", error)
+
+        return locked_async if inspect.iscoroutinefunction(function) else locked
+
+    def _for_calls_of(self, function: Callable[..., object]) -> Callable[[Any, Any], Lock]:
+        """Returns a function that finds the lock for the arguments of a call."""
+        names = self._native.names
+        if not any("{" in name or "}" in name for name in names):
+            return lambda args, kwargs: self
+        templates = [NameTemplate(name, function) for name in names]
+        return lambda args, kwargs: self._derive([each.fill(args, kwargs) for each in templates])
+
+    def _derive(self, names: list[str], **changed_options: Any) -> Lock:
+        """Returns a lock of the same kind and options, with other names."""
+        holds = self._leases if self._is_reentrant else None
+        return Lock(self._client, names, self._options | changed_options, holds)
+
+    def _as_lock(self) -> Lock:
+        return self
+
+    def _native_for_fence(self) -> _native.Lock | _native.Lease:
+        hold = self._latest_hold(current_owner())
+        return hold._native if hold and hold._native.held else self._native
+
+    def __enter__(self) -> Lease:
+        statement = pending_exit(self)
+        lease = None
+        try:
+            lease = self.acquire()
+            lease._enter_block()
+            if statement is not None:
+                statement.when_dropped = functools.partial(self._release_if_held, lease)
+            self._open.append((current_owner(), lease))
+            return lease
+        except BaseException:
+            # A signal handler raised before the body began, so the block was not entered.
+            if lease is not None:
+                self._release_if_held(lease)
+            raise
+
+    @guarded_exit
+    def __exit__(self, *exc_info: Any) -> None:
+        self._innermost().__exit__(*exc_info)
+
+    async def __aenter__(self) -> Lease:
+        lease = await self.acquire_async()
+        try:
+            lease._enter_task()
+            self._open.append((current_owner(), lease))
+            return lease
+        except BaseException:
+            self._release_if_held(lease)
+            raise
+
+    async def __aexit__(self, *exc_info: Any) -> None:
+        await self._innermost().__aexit__(*exc_info)
+
+    def _innermost(self) -> Lease:
+        """Removes and returns the innermost block of the current task or thread."""
+        # Other threads may add and remove their blocks meanwhile.
+        owner, open_blocks = current_owner(), self._open.copy()
+        blocks = [block for block in open_blocks if block[0] == owner]
+        if not blocks and len(open_blocks) == 1:
+            # A framework may start a generator in one thread or task and end it in another.
+            blocks = open_blocks
+        if not blocks:
+            raise InvalidArgument(
+                f"lock {self._name}: this block was entered in another task or thread; "
+                "use `with lock.acquire() as lease:` where blocks move"
+            )
+        self._open.remove(blocks[-1])
+        owner, lease = blocks[-1]
+        # The body may have called `lock.release()` and `lock.acquire()`, as `Condition.wait` does.
+        depth = lease._released_depth
+        if depth and len(leases := self._unreleased(owner)) >= depth:
+            return leases[depth - 1]
+        return lease
+
+    def _release_if_held(self, lease: Lease) -> None:
+        """Cleans up after a block, if a signal handler interrupted its end."""
+        for block in self._open.copy():
+            if block[1] is lease:
+                self._open.remove(block)
+        lease._release_if_held()
+
+    def __reduce__(self) -> NoReturn:
+        raise TypeError(
+            f'lock "{self._name}": a lock belongs to its client, so it can\'t be pickled. '
+            "Pass its name, and call `client.lock(name)` where you need it"
+        )
+
+    def __repr__(self) -> str:
+        return f"<fencelock.Lock {self._name!r}{' reentrant' if self._is_reentrant else ''}>"

@@ -60,11 +60,11 @@ AnyConnection = TypeVar("AnyConnection", bound=Connection)
 
 
 class Transactional:
-    """The base of ``Lock``, ``RLock`` and ``Lease``, under which database transactions run."""
+    """The base of ``Lock`` and ``Lease``, under which database transactions run."""
 
     __slots__ = ()
 
-    def _plain_lock(self) -> Any:
+    def _as_lock(self) -> Any:
         """Returns the ``Lock`` that a transaction acquires, or None if this is a lease."""
         return None
 

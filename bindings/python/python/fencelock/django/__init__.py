@@ -15,10 +15,8 @@ from typing import TYPE_CHECKING
 
 from django.db import DEFAULT_DB_ALIAS
 
-from .._block import LOCK_TIMEOUT, Timeout
 from .._lease import Lease
-from .._lock import Lock
-from .._rlock import RLock
+from .._lock import LOCK_TIMEOUT, Lock, Timeout
 
 if TYPE_CHECKING:
     from ..fence.transaction import Transaction
@@ -27,7 +25,7 @@ __all__ = ["atomic"]
 
 
 def atomic(
-    lock: Lock | RLock | Lease,
+    lock: Lock | Lease,
     using: str | None = None,
     *,
     timeout: Timeout = LOCK_TIMEOUT,

@@ -13,8 +13,8 @@ from datetime import timedelta
 from typing import Any, Literal, NamedTuple
 
 from .. import _native, _python310
-from .._block import running_callbacks
 from .._caller import current_owner
+from .._enclosing import EnclosingBlock, enter_block
 from .._errors import (
     Closed,
     FencelockError,
@@ -63,6 +63,7 @@ class Shared:
         """The open blocks, outermost first."""
         self.holders: dict[str, Block] = {}
         """The block that took each name. Its lease stays held until the outermost block ends."""
+        self.enclosing: list[EnclosingBlock] = []
         self.connections: list[Connection] = []
         self.pins: dict[object, _native.Fence] = {}
         self.failure: BaseException | None = None
@@ -89,7 +90,7 @@ class Shared:
 
 
 class Block:
-    """One entry into a ``Transaction``. ``source`` is a lock, a reentrant lock or a lease."""
+    """One entry into a ``Transaction``. ``source`` is a lock or a lease."""
 
     lease: Any = None
     is_nested = False
@@ -104,7 +105,7 @@ class Block:
         self.options = options
         self.shared = Shared()
         self._source = source
-        self._lock = source._plain_lock()
+        self._lock = source._as_lock()
         self._client = self._lock and self._lock._client
         self._names = set(source.tokens if self._lock is None else self._lock._native.names)
         self._owner = (os.getpid(), current_owner())
@@ -149,6 +150,8 @@ class Block:
             await self.target.call(lambda: self.target.before_body(self))
             for name in self.lease.tokens:
                 self.shared.holders.setdefault(name, self)
+            if not self.is_reentry:
+                self.shared.enclosing.append(enter_block(self.lease))
             self.in_body = True
             _open.set((*open_blocks(), self))
             return self.target.value
@@ -363,8 +366,7 @@ class Block:
         if self.options.commit and not self.is_nested:
             shared.is_committing = True
             shared.unpin()  # a callback of the commit may pass the lease to a job
-            with running_callbacks((each._client, each.lease) for each in shared.holders.values()):
-                await self.target.commit()
+            await self.target.commit()
         self._is_settled = True
 
     async def end(self, error: BaseException | None) -> None:
@@ -412,6 +414,8 @@ class Block:
             del _in_use[id(self.target.identity)]
         if not self.is_nested:
             self.shared.unpin()
+            for enclosing in self.shared.enclosing:
+                enclosing.is_closed = True
             self.shared.holders.clear()
             self.shared.connections.clear()
         elif self.in_body and blocks:

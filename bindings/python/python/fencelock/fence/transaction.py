@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, cast
 
 from .. import _native
 from .._aio import running_loop
-from .._block import LOCK_TIMEOUT, Timeout, UseLockTimeout
 from .._errors import InvalidArgument
 from .._exit_guard import guarded_exit, pending_exit
+from .._lock import LOCK_TIMEOUT, Timeout, UseLockTimeout
 from .block import Block, Options, open_blocks
 from .coroutines import run_blocking
 from .target import Target
@@ -56,7 +56,7 @@ class Transaction(Generic[Value_co]):
     ) -> None:
         """@private"""
         if isinstance(timeout, UseLockTimeout):
-            lock = source._plain_lock()
+            lock = source._as_lock()
             timeout = None if lock is None else lock._native.timeout
         _native.Fence(source._native_for_fence(), timeout, evict_stale)  # checks the arguments
         if not isinstance(commit, bool):

@@ -1,0 +1,52 @@
+"""The blocks around the running code, whose leases can't end while that code waits."""
+
+import weakref
+from contextvars import ContextVar
+from typing import Any
+
+from ._caller import current_owner
+from ._errors import InvalidArgument
+
+# A thread-local would reject correct code, because a pool's thread serves other requests while a
+# FastAPI dependency is suspended inside its block. Each of those requests has its own context.
+_blocks: ContextVar[tuple["EnclosingBlock", ...]] = ContextVar("fencelock_enclosing", default=())
+
+
+class EnclosingBlock:
+    """A block of the current task or thread. It counts until it is closed or its lease ends."""
+
+    __slots__ = ("_lease", "is_closed", "names", "owner")
+
+    def __init__(self, lease: Any) -> None:
+        self._lease = weakref.ref(lease)
+        self.is_closed = False
+        self.names = lease.tokens
+        self.owner = weakref.ref(current_owner())
+
+    def held_lease(self) -> Any:
+        lease = None if self.is_closed else self._lease()
+        return lease if lease and lease._is_open() else None
+
+
+def enter_block(lease: Any) -> EnclosingBlock:
+    """Records that a block of the current task or thread holds this lease."""
+    block = EnclosingBlock(lease)
+    _blocks.set((*filter(EnclosingBlock.held_lease, _blocks.get()), block))
+    return block
+
+
+def check_no_self_wait(owner: object, client: object, names: list[str], limit: float) -> None:
+    """Raises InvalidArgument if the owner's enclosing blocks leave no room for another holder."""
+    for name in names:
+        limits = {
+            lease._native: lease._limit
+            for block in _blocks.get()
+            if name in block.names and block.owner() is owner
+            if (lease := block.held_lease()) and lease._client is client
+        }
+        if limits and len(limits) >= min(limit, *limits.values()):
+            raise InvalidArgument(
+                f'lock "{name}": an enclosing block holds it, so this call would wait for itself. '
+                "Use that block's lease, or `client.rlock` in both places. If another thread ends "
+                "the block, pass a `timeout`"
+            )

@@ -1,0 +1,101 @@
+"""The leases of a reentrant lock."""
+
+import weakref
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from typing import Any, TypeAlias
+
+from . import _native
+from ._caller import current_owner
+from ._errors import FencelockError, InvalidArgument, LockLost
+from ._lease import Lease, Lost
+
+Owned: TypeAlias = dict[str, list[Any]]
+"""The leases of one task or thread by name, oldest first.
+
+It has no mutex, because a signal handler may use locks while its thread changes the table.
+"""
+
+DETACHED = ""
+"""The key of the latest detached hold, for which the owner may still call ``release``."""
+
+
+class Hold(Lease):
+    """One hold on a reentrant lock. Releasing the last hold ends the lease that they share."""
+
+    def __init__(
+        self, native: _native.Lease, client: object, limit: float, owner: object, owned: Owned
+    ) -> None:
+        self._is_last = self._is_loss_seen = False
+        self._owned = owned
+        self._owner = weakref.ref(owner)
+        super().__init__(native, client, limit)
+
+    def _open_holds(self) -> list["Hold"]:
+        """Returns the unreleased holds on this lease."""
+        holds = self._owned.get(self.name, []).copy()
+        return [hold for hold in holds if hold._native is self._native]
+
+    def _check_may_replace(self) -> None:
+        """Raises LockLost if a new lease would hide the loss of this one from the outer code.
+
+        An owner that has seen the loss may never release, so it can acquire the lock again. A block
+        always releases, so the loss counts until the block ends.
+        """
+        is_over = self._is_loss_seen and not any(hold._has_block for hold in self._open_holds())
+        if self._is_lost() and not is_over:
+            self.check()
+
+    def _note_loss_seen(self) -> None:
+        if current_owner() is self._owner():
+            for hold in self._open_holds():
+                hold._is_loss_seen = True
+
+    @property
+    def held(self) -> bool:
+        return not self._is_released and super().held
+
+    @property
+    def lost(self) -> Lost:
+        return Lost(self._native, self._note_loss_seen)
+
+    def check(self) -> None:
+        if self._is_released:
+            raise LockLost(f"lock {self.name}: this hold was released")
+        super().check()
+
+    @contextmanager
+    def _detaching(self) -> Iterator[None]:
+        self.check()
+        if len(self._open_holds()) > 1:
+            raise InvalidArgument(
+                f'lock "{self.name}": it is held several times, so the outer code would continue '
+                "without it. Detach it in the outermost block"
+            )
+        with super()._detaching():
+            yield
+        self._owned.pop(self.name, None)
+        self._owned[DETACHED] = [self]
+
+    def _release_call(self, ends_block: bool) -> _native.Call | None:
+        call = self._native.release(ends_block)  # first, because it raises in a forked child
+        if not self._is_released:
+            with suppress(KeyError, ValueError):
+                self._owned[self.name].remove(self)
+            if not self._owned.get(self.name):
+                self._owned.pop(self.name, None)
+            self._is_last = not self._open_holds()
+            self._is_released = True
+            if not self._is_last:
+                super().check()
+        return call if self._is_last else None
+
+    def _abandon(self) -> None:
+        if self._release_call(ends_block=True) is not None:
+            self._native.abandon()
+
+    def _release_if_held(self) -> None:
+        # The hold of a lost lease must end with its block too.
+        if self._native.held or not self._is_released:
+            with suppress(FencelockError):
+                self._abandon()

@@ -1,0 +1,116 @@
+"""A wait for an enclosing block raises instead of hanging, and correct waits still work."""
+
+import asyncio
+import contextvars
+import threading
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import AbstractContextManager
+from typing import Annotated, Any
+from unittest.mock import MagicMock
+
+import pytest
+
+import fencelock
+from fencelock import Client, InvalidArgument, Lease, LockTimeout
+from support import HANG_TIMEOUT, wait_until
+
+BLOCKS: dict[str, Callable[[Client], AbstractContextManager[Any]]] = {
+    "lock": lambda client: client.lock("b"),
+    "lease": lambda client: client.lock("b").acquire(),
+    "resumed": lambda client: client.resume(client.lock("b").acquire().detach()),
+    "lock_all": lambda client: client.lock_all(["a", "b"]),
+    "transaction": lambda client: client.lock("b").transaction(MagicMock()),
+    "rlock": lambda client: client.rlock("b"),
+    "reader": lambda client: client.lock("b", shared=True),
+    "permit": lambda client: client.lock("b", limit=2),
+}
+
+
+@pytest.fixture
+def url() -> str:
+    return "memory:"
+
+
+@pytest.mark.parametrize("kind", BLOCKS)
+def test_g10_a_wait_for_an_enclosing_block_raises_at_once(client: Client, kind: str) -> None:
+    for outer, inner in (BLOCKS[kind], BLOCKS["lock"]), (BLOCKS["lock"], BLOCKS[kind]):
+        with outer(client):
+            with pytest.raises(InvalidArgument, match=r'"b".*for itself.*rlock'), inner(client):
+                raise AssertionError("the body must not run")
+            assert client.lock("b").try_acquire() is None
+
+
+def test_readers_and_permits_nest_until_no_room_is_left(client: Client) -> None:
+    reader, permit = client.lock("a", shared=True), client.lock("b", limit=2)
+    reentrant = client.rlock("b", limit=2)
+    with reader, reader, reentrant, reentrant, permit:
+        assert len(client.inspect("b").holders) == 2
+        with pytest.raises(InvalidArgument, match="for itself"):
+            permit.acquire()
+
+
+def test_a_limited_wait_times_out(client: Client) -> None:
+    async def main() -> None:
+        async with client.lock("a"):
+            with pytest.raises(TimeoutError):
+                await asyncio.wait_for(client.lock("a").acquire_async(), 0.01)
+
+    asyncio.run(main())
+    with client.lock("a"), pytest.raises(LockTimeout):
+        client.lock("a").acquire(timeout=0.01)
+
+
+def test_the_same_name_on_another_backend_is_another_lock(client: Client) -> None:
+    with fencelock.connect("memory:second") as second, client.lock("a"), second.lock("a") as lease:
+        assert lease.held
+
+
+def test_a_thread_with_a_copy_of_the_context_waits(client: Client) -> None:
+    with ThreadPoolExecutor(1) as pool:
+        with client.lock("a"):
+            job = pool.submit(contextvars.copy_context().run, client.lock("a")(lambda: 7))
+            wait_until(lambda: job.done() or client.inspect("a").queue)
+        assert job.result(HANG_TIMEOUT) == 7
+
+
+def test_a_thread_waits_for_a_lease_that_it_has_passed_on(client: Client) -> None:
+    def finish() -> None:
+        wait_until(lambda: client.inspect("a").queue)
+        first.release()
+
+    first = client.lock("a").acquire()
+    with first.transaction(MagicMock()):
+        pass
+    threading.Thread(target=finish).start()
+    with client.lock("a") as second:
+        assert second.token > first.token
+
+
+@pytest.mark.slow
+def test_a_pools_thread_waits_for_the_fastapi_dependency_of_another_request(client: Client) -> None:
+    import fastapi
+    import httpx
+
+    app, threads, entered = fastapi.FastAPI(), set(), asyncio.Event()
+
+    def locked() -> Iterator[Lease]:
+        threads.add(threading.get_ident())
+        with client.lock("a").acquire() as lease:
+            yield lease
+
+    @app.get("/")
+    async def view(lease: Annotated[Any, fastapi.Depends(locked)]) -> bool:
+        if not entered.is_set():
+            entered.set()
+            await asyncio.to_thread(wait_until, lambda: client.inspect("a").queue)
+        return bool(lease.held)
+
+    async def main() -> None:
+        async with httpx.AsyncClient(transport=httpx.ASGITransport(app)) as http:
+            first = asyncio.create_task(http.get("http://shop/"))
+            await entered.wait()
+            assert (await http.get("http://shop/")).json() is (await first).json() is True
+
+    asyncio.run(main())
+    assert len(threads) == 1
