@@ -137,6 +137,21 @@ def test_g1_inspect_shows_the_old_holder_as_foreign(name: str) -> None:
             assert not old.acquire(blocking=False)
 
 
+@pytest.mark.parametrize(
+    "heading", ["From redis-py", "From `SET NX` or redsync", "From a MongoDB counter"]
+)
+def test_a_missed_release_ends_as_with_the_old_expiry(name: str, heading: str) -> None:
+    own = {
+        "redis://127.0.0.1/0": server_url("redis").rstrip("/") + "/0",
+        "mongodb://127.0.0.1/?replicaSet=rs0": server_url("mongodb"),
+        "product/123": name,
+        "max_hold=60.0": "max_hold=1.0",
+    }
+    missed = "lock.acquire()\nprint(lock.acquire(timeout=30).name, flush=True)"
+    with Program(replaced(code(heading), own) + missed) as program:
+        assert program.line().endswith(name)
+
+
 UNTIL_TERM = """
 import signal, sys, time
 signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
