@@ -3,6 +3,7 @@
 import ast
 import graphlib
 import pickle
+import pydoc
 import subprocess
 import sys
 from pathlib import Path
@@ -48,6 +49,17 @@ def test_the_exceptions_extend_the_builtin_ones() -> None:
         *("AuthFailed", "Unsupported", "Conflict", "Cancelled", "Closed", "Forked", "Internal"),
         *("NotOwner", "Unfenced"),
     }
+
+
+def test_help_explains_each_option_and_errors_show_their_public_module() -> None:
+    for function, options in (
+        (fencelock.connect, fencelock.ClientOptions),
+        (fencelock.Client.lock, fencelock.LockOptions),
+    ):
+        items = [line for line in pydoc.getdoc(function).splitlines() if line.startswith("- ")]
+        explained = {name for item in items for name in item.partition(":")[0].split("``")[1::2]}
+        assert explained == options.__annotations__.keys()
+    assert {cls.__module__ for cls in classes()} == {"fencelock"}
 
 
 def test_infos_are_values() -> None:

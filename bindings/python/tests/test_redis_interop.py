@@ -24,8 +24,8 @@ def increment():
 FENCELOCK_PROGRAM = (
     INCREMENT
     + """
-import fencelock
-with fencelock.connect(url, prefix="") as client:
+import fencelock, redis
+with fencelock.connect(redis.Redis.from_url(url), prefix="") as client:
     lock = client.lock(name, ttl=10, timeout=60)
     for _ in range(rounds):
         with lock as lease:

@@ -3,7 +3,7 @@
 import builtins
 from collections.abc import Coroutine, Iterable
 from datetime import timedelta
-from typing import Any, TypedDict
+from typing import Any, Protocol, TypedDict
 from weakref import WeakKeyDictionary
 
 from . import _exit, _native
@@ -17,107 +17,108 @@ from ._python310 import Self, Unpack
 from ._wait import wait
 
 
-class ClientOptions(TypedDict, total=False):
-    """Options of ``connect``. Times are seconds or timedeltas.
+class RedisClient(Protocol):
+    """A ``Redis`` or ``RedisCluster`` of redis-py or valkey-py, blocking or asynchronous."""
 
-    An option that is missing or None comes from the URL (``fl.prefix=…``,
-    ``fl.connect_timeout_ms=…``), or has its default.
-    """
+    def get_connection_kwargs(self) -> Any: ...
+
+
+class ClientOptions(TypedDict, total=False):
+    """The types of the options that ``connect`` explains."""
 
     connect_timeout: float | timedelta | None
-    """The limit for connecting, and for an acquire that never gets a reply. Default 5."""
     request_timeout: float | timedelta | None
-    """The limit for one request. Default 2, or 10 on MongoDB."""
     lazy: bool | None
-    """True: ``connect`` returns at once, and the first request connects. Use it for a service that
-    starts before its server."""
     prefix: str | None
-    """Redis: the text before the name in the key. Default ``fencelock:``."""
     replicas: int | None
-    """Redis: the number of replicas that must confirm a lease before it counts. Default 0."""
     longest_ttl: float | timedelta | None
-    """Redis quorum: the longest ttl of a lock, equal on all clients. Default 30."""
     collection: str | None
-    """MongoDB: the collection with the locks. Default ``fencelock.locks``."""
     root: str | None
-    """ZooKeeper: the node below which the locks are. Default ``/fencelock``."""
     node_layout: str | None
-    """ZooKeeper: the lock library that your other services use. Its locks and fencelock's exclude
-    each other. ``curator``, ``kazoo``, ``curator-rw``, ``kazoo-rw`` or ``plain``."""
     username: str | None
-    """The user name for the servers, instead of the one in the URL."""
     password: str | None
-    """The password for the servers, instead of the one in the URL. It needs no percent-encoding."""
     password_file: str | None
-    """A file with the password. Each new connection reads it again, like the TLS files."""
     tls_ca: str | None
-    """Redis, ZooKeeper: a PEM file with certificate authorities, instead of the system's."""
     tls_cert: str | None
-    """Redis, ZooKeeper: a PEM file with the client's certificate."""
     tls_key: str | None
-    """Redis, ZooKeeper: a PEM file with the key of that certificate."""
     sentinel_user: str | None
-    """Redis: the user for the sentinels."""
     sentinel_password: str | None
-    """Redis: the password for the sentinels."""
 
 
 class LockOptions(TypedDict, total=False):
-    """Options of ``lock``, ``rlock`` and ``lock_all``. Times are seconds or timedeltas."""
+    """The types of the options that ``Client.lock`` explains."""
 
     ttl: float | timedelta
-    """The time for which the backend keeps a lease without renewal, 100 ms to 24 h. Default 30."""
     timeout: float | timedelta | None
-    """Limits the wait of ``acquire``, a block, a decorator and ``transaction``. Default None:
-    forever. 0 = one attempt. A ``timeout`` of the call overrides it. ``try_acquire`` ignores it."""
     renew: bool
-    """False = a fixed lease. It ends after ``ttl`` unless you call ``lease.renew()``."""
     max_hold: float | timedelta | None
-    """The longest time for which a lease may be held, for holders that may hang or miss their
-    release: at least 100 ms. It never changes ``ttl``."""
     min_hold: float | timedelta | None
-    """The shortest time for which the name stays taken after the acquire. An earlier release still
-    returns at once. Use it for a short job that all servers start at the same time: only one of
-    them runs it."""
     limit: int | None
-    """The number of leases that may exist at the same time. Default 1, an exclusive lock."""
     shared: bool
-    """True: a reader. Any number of readers share the name, and exclusive locks exclude them."""
     fair: bool
-    """False: a release passes the lock to this client's next waiter without a request, for up to
-    16 callers or 100 ms. Not with ``shared``, a ``limit``, ``min_hold`` or ``renew=False``."""
     metadata: str | None
-    """A short text that ``inspect`` shows. Default: host, process id, language."""
     group: str | None
-    """The group in ``stats`` that counts this lock. Default: the name up to its first ``/``."""
 
 
-def connect(url: str | None = None, **options: Unpack[ClientOptions]) -> "Client":
-    """Connects to a backend: ``redis://…``, ``redis+unix://…``, ``redis-cluster://…``,
+def connect(url: str | RedisClient | None = None, **options: Unpack[ClientOptions]) -> "Client":
+    """Connects to a backend: ``redis://…``, ``unix://…``, ``redis-cluster://…``,
     ``redis-sentinel://…``, ``redis-quorum://…``, the same with TLS as ``rediss…``, ``mongodb://…``,
     ``mongodb+srv://…``, ``zookeeper://…``, ``file:///dir`` for the processes of one machine,
     ``memory:`` or ``memory:NAME`` for this process.
 
     Without a URL, it reads the environment variable FENCELOCK_URL. It makes one handshake and fails
-    fast. ``options``: see ``ClientOptions``.
+    fast.
+
+    You can also pass a client of redis-py or valkey-py, with Sentinel or Cluster too. fencelock
+    copies the address, database, login and TLS settings for its own connections, and rejects a
+    setting that it can't honour. Add ``prefix=""`` to share keys with that client's locks.
+
+    Times are seconds or timedeltas. An option that is missing or None comes from that client or
+    the URL (``fl.prefix=…``, ``fl.connect_timeout_ms=…``), or has its default.
+
+    - ``username``, ``password``: the login, without percent-encoding.
+    - ``password_file``: a file with the password. Each new connection reads it again, like the TLS
+      files.
+    - ``connect_timeout``: limits connecting, and an acquire that never gets a reply. Default 5.
+    - ``request_timeout``: limits one request. Default 2, or 10 on MongoDB.
+    - ``lazy``: True returns at once, and lets the first request connect. Use it for a service that
+      starts before its server.
+    - ``tls_ca``, ``tls_cert``, ``tls_key`` (Redis, ZooKeeper): PEM files with the CA certificates
+      that replace the system's, with the client's certificate, and with its key.
+    - ``prefix`` (Redis): the text before the name in the key. Default ``fencelock:``.
+    - ``replicas`` (Redis): the number of replicas that must confirm a lease before it counts.
+      Default 0. With ``"auto"``, an acquire waits for one replica if the primary has any online.
+    - ``sentinel_user``, ``sentinel_password`` (Redis): the login for the sentinels.
+    - ``longest_ttl`` (Redis quorum): the longest ttl of a lock, equal on all clients. Default 30.
+    - ``collection`` (MongoDB): the collection with the locks. Default ``fencelock.locks``.
+    - ``root`` (ZooKeeper): the parent node of the locks. Default ``/fencelock``.
+    - ``node_layout`` (ZooKeeper): the library whose locks must exclude fencelock's: ``curator``,
+      ``kazoo``, ``curator-rw``, ``kazoo-rw`` or ``plain``. Names then can't contain ``/`` or ``%``.
 
     Raises InvalidArgument, Unsupported, AuthFailed, or Unavailable within the connect timeout.
     """
     return Client(wait(_connect_call(url, options)))
 
 
-async def connect_async(url: str | None = None, **options: Unpack[ClientOptions]) -> "Client":
+async def connect_async(
+    url: str | RedisClient | None = None, **options: Unpack[ClientOptions]
+) -> "Client":
     """``connect`` for asyncio. Cancel-safe. You can use the client in all loops and threads."""
     return Client(await run(_connect_call(url, options)))
 
 
-def _connect_call(url: str | None, options: ClientOptions) -> _native.Call:
-    return _native.Client.connect(url, _check_option_names("connect", options, ClientOptions))
+def _connect_call(url: str | RedisClient | None, options: ClientOptions) -> _native.Call:
+    given = _check_option_names("connect", options, ClientOptions)
+    if url is not None and not isinstance(url, str):
+        from ._redis_client import translate  # it needs `ssl`, which some Pythons lack
+
+        url, given = translate(url, given)
+    return _native.Client.connect(url, given)
 
 
 _CURES = {
     "blocking": ". Use `lock.acquire(blocking=False)`",
-    "blocking_timeout": ". Here, `timeout` limits the wait, and redis-py's `timeout` is `ttl`",
+    "blocking_timeout": ". Here, `timeout` limits the wait, and redis-py's `timeout` is `max_hold`",
     "skip_if_locked": ". Decorate with `@client.lock(name).skip_if_locked`",
 }
 
@@ -145,9 +146,27 @@ class Client:
         self._holds: WeakKeyDictionary[object, Owned] = WeakKeyDictionary()
 
     def lock(self, name: str, **options: Unpack[LockOptions]) -> Lock:
-        """Creates a lock. No I/O. ``options``: see ``LockOptions``.
+        """Creates a lock. No I/O.
 
-        The name is literal text. Only a decorator fills fields such as ``{order_id}``.
+        The name is literal text. Only a decorator fills fields such as ``{order_id}``. Times are
+        seconds or timedeltas.
+
+        - ``timeout``: limits the wait of ``acquire``, a block, a decorator and ``transaction``,
+          unless the call has its own. 0 makes one attempt, and the default None waits forever.
+        - ``ttl``: how long the backend keeps a lease without renewal, so how long others wait after
+          a crash. 100 ms to 24 h, default 30.
+        - ``max_hold``: ends a lease after this time, even if its holder hangs or misses the
+          release. It replaces the expiry of other locks, such as redis-py's ``timeout``. Choose a
+          time well above your longest work. At least 100 ms, and unlimited by default.
+        - ``renew``: False ends the lease after ``ttl``, unless you call ``lease.renew()``.
+        - ``min_hold``: keeps the name taken for this time after the acquire, although an earlier
+          release returns at once. Use it for a short job that only one of your servers should run.
+        - ``limit``: the number of leases that may exist at once. Default 1, an exclusive lock.
+        - ``shared``: True makes a reader. Readers share the name, and exclusive locks exclude them.
+        - ``fair``: True serves all waiters in FIFO order. With the default False, the callers of
+          one client take turns, for up to 16 callers or 100 ms, before the next client is served.
+        - ``metadata``: a short text that ``inspect`` shows. Default: host, process id, language.
+        - ``group``: the lock's group in ``stats``. Default: the name up to its first ``/``.
 
         Raises InvalidArgument, or Unsupported if the backend lacks an option.
         """
@@ -158,7 +177,7 @@ class Client:
 
         All clients acquire the names in the same order, so two such locks never wait for each
         other. If the lease of one name is lost, the others are released. ``lease.tokens`` has a
-        token for each name. The options apply to each name.
+        token for each name. The options of ``lock`` apply to each name.
         """
         if isinstance(names, str):
             raise TypeError("names must be several strings, not one")

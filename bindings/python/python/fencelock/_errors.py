@@ -11,22 +11,23 @@ class FencelockError(Exception):
     """The base of all errors of this package.
 
     The message is one line that names the lock and the remedy. Passwords never appear in it.
+    ``code`` is the stable code, the same in every language.
     """
 
     code: ClassVar[str] = "INTERNAL"
-    """The stable code, the same in every language."""
 
 
 class LockTimeout(FencelockError, TimeoutError):
-    """The wait for the lock reached its timeout. It leaves nothing behind."""
+    """The wait for the lock reached its timeout. It leaves nothing behind.
+
+    ``holder`` is the holder at that time, or None if the lock was just free or the backend didn't
+    reply in time. ``ahead`` is the number of waiters ahead of this one in the queue.
+    """
 
     code = "TIMEOUT"
 
     holder: HolderInfo | None = None
-    """The holder at that time; None if the lock was just free, or the backend didn't reply in
-    time."""
     ahead: int | None = None
-    """The number of waiters ahead of this one in the queue."""
 
 
 class LockLost(FencelockError):
@@ -121,6 +122,9 @@ _CLASSES: tuple[type[FencelockError], ...] = (
     Internal,
 )
 BY_CODE: dict[str, type[FencelockError]] = {cls.code: cls for cls in _CLASSES}
+
+for _class in FencelockError, NotOwner, *_CLASSES:
+    _class.__module__ = "fencelock"  # so that a traceback shows the name to catch
 
 
 @functools.lru_cache(maxsize=32)

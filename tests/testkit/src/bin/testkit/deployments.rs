@@ -6,8 +6,9 @@ use std::time::Duration;
 use fencelock_testkit::mongodb::MongoReplicaSet;
 use fencelock_testkit::process::wait_for;
 use fencelock_testkit::proxy::{Direction, Fault, Proxy};
-use fencelock_testkit::redis::{RedisSentinel, RedisServer};
+use fencelock_testkit::redis::{RedisCluster, RedisSentinel, RedisServer, SECOND_PORT};
 use fencelock_testkit::zookeeper::ZooKeeperEnsemble;
+use fencelock_testkit::{CertificateAuthority, Port};
 
 use crate::serve;
 
@@ -42,6 +43,44 @@ pub(crate) fn serve_single(backend: &str) -> ExitCode {
         }
         other => panic!("unknown backend {other:?}; expected redis, mongodb or zookeeper"),
     }
+}
+
+/// Serves a kind of Redis that needs its own connection settings.
+pub(crate) fn serve_redis(kind: &str) -> ExitCode {
+    match kind {
+        "sentinel" => serve(&RedisSentinel::start_with_auth().url(), reject_request),
+        "cluster" => serve(&RedisCluster::start().url(), reject_request),
+        "tls" => serve_tls(),
+        other => panic!("unknown kind {other:?}; expected sentinel, cluster or tls"),
+    }
+}
+
+/// Serves a cluster of one node, which also suits the clients of a single server.
+fn serve_tls() -> ExitCode {
+    let (authority, bus) = (CertificateAuthority::new("trusted"), Port::reserve());
+    let (cert, key) = authority.sign("server", "127.0.0.1", 2100);
+    let [ca, cert, key] = [authority.ca_file(), cert, key].map(|path| path.display().to_string());
+    let arguments = [
+        ["--tls-port", SECOND_PORT],
+        ["--tls-ca-cert-file", &ca],
+        ["--tls-cert-file", &cert],
+        ["--tls-key-file", &key],
+        ["--tls-cluster", "yes"],
+        ["--cluster-enabled", "yes"],
+        ["--cluster-announce-ip", "127.0.0.1"],
+        ["--cluster-port", &bus.number().to_string()],
+    ];
+    let server = RedisServer::start_with(&arguments.concat());
+    server.query::<()>(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"]);
+    wait_for("a working cluster", || {
+        server.query::<String>(&["CLUSTER", "INFO"]).contains("cluster_state:ok").then_some(())
+    });
+    let files = format!("ssl_ca_certs={ca}&ssl_certfile={cert}&ssl_keyfile={key}");
+    serve(&format!("rediss://127.0.0.1:{}/?{files}", server.second_port()), reject_request)
+}
+
+fn reject_request(request: &[&str]) {
+    panic!("unknown request {request:?}; this server takes none");
 }
 
 /// Serves three servers that elect a leader.

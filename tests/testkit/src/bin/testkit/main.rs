@@ -21,7 +21,7 @@ use signal_hook::iterator::Signals;
 
 const USAGE: &str = "\
 usage: testkit run SERVICE[,SERVICE...] COMMAND [ARGUMENT...]
-       testkit serve redis
+       testkit serve redis [sentinel|cluster|tls]
        testkit serve proxy PORT
        testkit serve single|replicated redis|mongodb|zookeeper
 
@@ -35,6 +35,7 @@ serve  Starts a server for one test, and prints its URL. Each input line is a re
        the reply is `ok`. The server ends when the input closes.
        Redis takes `freeze` and `thaw`. The proxy stands in front of the Redis at this port, and
        takes `delay MILLISECONDS`, `cut` and `heal`.
+       Sentinel (with the password `sesame`), the cluster and the TLS server take no requests.
        A single server takes `freeze`, `thaw`, `delay MILLISECONDS` for its replies, and
        `close SECONDS` for connections that idle so long.
        Replicated servers have their default election times. `kill` ends the leader, and waits for
@@ -51,6 +52,9 @@ fn main() -> ExitCode {
             run(&services.to_string_lossy(), program, arguments)
         }
         [verb, service] if verb == "serve" && service == "redis" => serve_redis(),
+        [verb, service, kind] if verb == "serve" && service == "redis" => {
+            deployments::serve_redis(&kind.to_string_lossy())
+        }
         [verb, service, port] if verb == "serve" && service == "proxy" => {
             serve_proxy(port.to_string_lossy().parse().expect("PORT must be a number"))
         }
