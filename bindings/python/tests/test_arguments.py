@@ -135,7 +135,7 @@ def test_g10_each_good_name_is_a_lock_of_its_own(client: Client, name: str) -> N
 
 
 def test_g10_urls(monkeypatch: pytest.MonkeyPatch) -> None:
-    with pytest.raises(TypeError, match="url must be str, not int"):
+    with pytest.raises(TypeError, match=r"url must be a str, or a client .* not int"):
         fencelock.connect(1)  # type: ignore[arg-type]
     nobody = "redis://127.0.0.1:1/"  # the check must fail before any connection
     for bad in ("", "localhost", nobody + "?fl.nonsense=1", nobody + "?fl.prefix=a%00b"):

@@ -8,7 +8,7 @@ import logging
 import math
 from collections.abc import Callable, Coroutine
 from datetime import timedelta
-from typing import Any, Final, Literal, NoReturn, ParamSpec, TypeAlias, TypeVar, overload
+from typing import Any, Literal, NoReturn, ParamSpec, TypeVar, overload
 from weakref import WeakKeyDictionary
 
 from . import _exit, _native
@@ -22,24 +22,12 @@ from ._info import LockInfo, from_json
 from ._lease import Lease, wait_for_lease
 from ._template import NameTemplate
 from ._transactional import Transactional
-from ._wait import wait
+from ._wait import LOCK_TIMEOUT, Timeout, wait
 
 _log = logging.getLogger("fencelock")
 
 Arguments = ParamSpec("Arguments")
 Result = TypeVar("Result")
-
-
-class UseLockTimeout:
-    """The type of the default ``timeout`` of a call: the lock's own timeout applies."""
-
-    def __repr__(self) -> str:
-        return "<the lock's own>"
-
-
-LOCK_TIMEOUT: Final = UseLockTimeout()
-
-Timeout: TypeAlias = float | timedelta | UseLockTimeout | None
 
 
 class Lock(Transactional):

@@ -4,12 +4,25 @@ import importlib
 import os
 import sys
 from collections.abc import Callable
-from typing import Any
+from datetime import timedelta
+from typing import Any, Final, TypeAlias
 
 from . import _native
 
 
-def uses_gevent() -> bool:
+class UseLockTimeout:
+    """The type of the default ``timeout`` of a call: the lock's own timeout applies."""
+
+    def __repr__(self) -> str:
+        return "<the lock's own>"
+
+
+LOCK_TIMEOUT: Final = UseLockTimeout()
+
+Timeout: TypeAlias = float | timedelta | UseLockTimeout | None
+
+
+def _uses_gevent() -> bool:
     """Returns True if gevent has patched threads or sockets."""
     # Another thread may still be importing the module.
     is_patched = getattr(sys.modules.get("gevent.monkey"), "is_module_patched", None)
@@ -18,7 +31,7 @@ def uses_gevent() -> bool:
 
 def wait(call: _native.Call) -> Any:
     """Makes the call and waits for its result. An exception during the wait ends the call."""
-    if uses_gevent():
+    if _uses_gevent():
         gevent = importlib.import_module("gevent")
         # A signal handler may run in the hub itself, which can't yield.
         if gevent.getcurrent() is gevent.get_hub():

@@ -16,7 +16,8 @@ from typing import TYPE_CHECKING
 from django.db import DEFAULT_DB_ALIAS
 
 from .._lease import Lease
-from .._lock import LOCK_TIMEOUT, Lock, Timeout
+from .._lock import Lock
+from .._wait import LOCK_TIMEOUT, Timeout
 
 if TYPE_CHECKING:
     from ..fence.transaction import Transaction

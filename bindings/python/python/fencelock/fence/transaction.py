@@ -14,7 +14,7 @@ from .. import _native
 from .._aio import running_loop
 from .._errors import InvalidArgument
 from .._exit_guard import guarded_exit, pending_exit
-from .._lock import LOCK_TIMEOUT, Timeout, UseLockTimeout
+from .._wait import LOCK_TIMEOUT, Timeout, UseLockTimeout
 from .block import Block, Options, open_blocks
 from .coroutines import run_blocking
 from .target import Target
