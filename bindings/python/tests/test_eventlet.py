@@ -56,7 +56,7 @@ with lock:
     assert error_of(lambda: lock.acquire(timeout=0.05)) is fencelock.LockTimeout
 """,
     "a wait that eventlet ends leaves nothing": """
-with lock:
+with fencelock.connect(url) as other, other.lock(name):
     with eventlet.Timeout(0.2, False):
         lock.acquire()
         raise AssertionError("two hold it")

@@ -55,7 +55,7 @@ assert lease.held
 lock.release()
 """,
     "a wait that gevent ends leaves nothing": """
-with lock:
+with fencelock.connect(url) as other, other.lock(name):
     with gevent.Timeout(0.2, False):
         lock.acquire()
         raise AssertionError("two hold it")
