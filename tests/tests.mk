@@ -133,6 +133,7 @@ test-core: $(call needs,rust-tests) ## the Rust tests and doc tests
 	$(CORE_SERVERS) cargo test $(CRATES) --no-fail-fast $(RUST_FILTER)
 	$(if $(K)$(call tier,quick),,$(CHECK_IGNORED))
 	$(call tier,,cargo test $(LOCKED) -p fencelock --no-default-features --features memory$(comma)file --test conformance -- $(K))
+	$(call tier,,cargo test $(LOCKED) -p fencelock --features zookeeper --test tls_provider -- $(K))
 	$(call tier,,$(SERVERS) postgresql$(comma)pgbouncer cargo test $(LOCKED) -p fencelock-adapters --all-features $(RUST_FILTER))
 
 test-deployments: $(call needs,rust-tests) ## core's tests of failovers and clusters, which start their own servers
