@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use crate::config::replicas::Replicas;
 use crate::config::settings::{Credentials, Settings, TlsFiles};
 use crate::error::{Error, Result};
 use crate::protocol::messages::NO_LIMIT;
@@ -289,7 +290,7 @@ pub fn check_timeout(timeout: Option<Duration>) -> Result<()> {
 /// | `collection` (MongoDB) | `fl.collection` | `fencelock.locks` | `database.collection` |
 /// | `root` (ZooKeeper) | `fl.root` | `/fencelock` | an absolute path, below the URL's chroot |
 /// | `node_layout` (ZooKeeper) | `fl.node_layout` | `curator` | `curator`, `kazoo`, `curator-rw`, `kazoo-rw`, `plain` |
-/// | `replicas` (Redis) | `fl.replicas` | 0 | 0 to 100 |
+/// | `replicas` (Redis) | `fl.replicas` | 0 | `auto`, or 0 to 100 |
 /// | `longest_ttl` (Redis quorum) | `fl.longest_ttl_ms` | 30 s | 3 s to 24 h, the same for all clients |
 /// | `username`, `password` (servers) | `fl.username`, `fl.password` | those before the host | any text |
 /// | `password_file` (servers) | `fl.password_file` | none | a file with the password |
@@ -305,7 +306,7 @@ pub struct ClientOptions {
     pub(crate) collection: Option<String>,
     pub(crate) root: Option<String>,
     pub(crate) node_layout: Option<NodeLayout>,
-    pub(crate) replicas: Option<u32>,
+    pub(crate) replicas: Option<Replicas>,
     pub(crate) longest_ttl: Option<Duration>,
     pub(crate) login: Credentials,
     pub(crate) password_file: Option<PathBuf>,
@@ -403,15 +404,15 @@ impl ClientOptions {
         self
     }
 
-    /// Sets how many replicas must acknowledge a grant or a renewal before it succeeds (Redis).
+    /// Sets how many replicas must have a lock before it counts (Redis): [`Replicas::Auto`], or a
+    /// number. With the default of 0, a failover can lose the newest leases, so `connect` warns about
+    /// a Sentinel or Cluster URL unless you set this option.
     ///
-    /// With 0, a failover to a replica that is behind can lose leases early.
-    ///
-    /// If too few replicas acknowledge in time, the request fails with `Unavailable` and fencelock
-    /// releases the unconfirmed grant.
+    /// If too few replicas acknowledge a grant, the acquire retries until its timeout. It then fails
+    /// with `Unavailable`, and fencelock releases the unconfirmed grant.
     #[must_use]
-    pub fn replicas(mut self, replicas: u32) -> Self {
-        self.replicas = Some(replicas);
+    pub fn replicas(mut self, replicas: impl Into<Replicas>) -> Self {
+        self.replicas = Some(replicas.into());
         self
     }
 
@@ -521,8 +522,10 @@ impl ClientOptions {
             "collection" => self.collection = text(),
             "root" => self.root = text(),
             "node_layout" => self.node_layout = Some(value.parse()?),
+            "replicas" if value == "auto" => self.replicas = Some(Replicas::Auto),
             "replicas" => {
-                self.replicas = Some(value.parse().map_err(|_| invalid("a whole number"))?);
+                let count = value.parse().map_err(|_| invalid("auto or a whole number"))?;
+                self.replicas = Some(Replicas::Count(count));
             }
             "longest_ttl_ms" => self.longest_ttl = millis()?,
             "username" => self.login.user = text(),

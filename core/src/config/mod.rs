@@ -2,5 +2,6 @@
 
 pub(crate) mod passwords;
 pub(crate) mod reloaded;
+pub(crate) mod replicas;
 pub(crate) mod settings;
 pub(crate) mod url;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::reloaded::anchor;
+use super::replicas::Replicas;
 use crate::error::{Error, ErrorKind, Result};
 use crate::name::Name;
 use crate::options::{ClientOptions, NodeLayout, TTL_RANGE};
@@ -163,7 +164,7 @@ impl ClientOptions {
             ("collection", self.collection.is_some(), &[MongoDb]),
             ("root", self.root.is_some(), &[ZooKeeper]),
             ("node_layout", self.node_layout.is_some(), &[ZooKeeper]),
-            ("replicas", self.replicas.is_some_and(|n| n > 0), &[Redis]),
+            ("replicas", self.replicas.is_some_and(|n| n != Replicas::NONE), &[Redis]),
             ("longest_ttl", self.longest_ttl.is_some(), &[Quorum]),
             ("username", self.login.user.is_some(), servers),
             ("password", self.login.password.is_some(), servers),
@@ -198,7 +199,7 @@ impl ClientOptions {
             collection: self.collection.unwrap_or_else(|| DEFAULT_COLLECTION.to_owned()),
             root: self.root.unwrap_or_else(|| "/fencelock".to_owned()),
             node_layout: self.node_layout,
-            replicas: self.replicas.unwrap_or(0),
+            replicas: self.replicas,
             password_file: anchor(self.password_file),
             tls: TlsFiles {
                 ca: anchor(self.tls.ca),
@@ -217,10 +218,11 @@ impl ClientOptions {
                 return Err(Error::invalid(format!("{option} is {value:?}; expected 1 ms to 1 h")));
             }
         }
-        if settings.replicas > MAX_REPLICAS {
+        if let Some(Replicas::Count(count)) = settings.replicas
+            && count > MAX_REPLICAS
+        {
             return Err(Error::invalid(format!(
-                "replicas is {}; expected 0 to {MAX_REPLICAS}",
-                settings.replicas
+                "replicas is {count}; expected auto, or 0 to {MAX_REPLICAS}"
             )));
         }
         Ok(settings)
@@ -240,7 +242,8 @@ pub(crate) struct Settings {
     pub(crate) root: String,
     /// The layout that the user has chosen, in order to share locks with another library.
     pub(crate) node_layout: Option<NodeLayout>,
-    pub(crate) replicas: u32,
+    /// `None` acts like 0, except that `connect` may warn.
+    pub(crate) replicas: Option<Replicas>,
     pub(crate) password_file: Option<PathBuf>,
     pub(crate) tls: TlsFiles,
     pub(crate) sentinel: Credentials,

@@ -74,6 +74,7 @@ impl ClientInner {
             engine.spawn(warn_if_eviction_enabled(backend.eviction_risk()));
             backend
         };
+        warn_if_failover_loses_locks(url, settings);
         Self::new(engine, settings, registry, backend)
     }
 
@@ -228,6 +229,16 @@ impl ClientInner {
     pub(crate) async fn settled(&self) {
         self.tasks.close();
         self.tasks.wait().await;
+    }
+}
+
+/// Warns if the URL names a Redis deployment with failovers, and the user hasn't set `replicas`.
+fn warn_if_failover_loses_locks(url: &BackendUrl, settings: &Settings) {
+    let has_failovers = url.scheme.ends_with("-sentinel") || url.scheme.ends_with("-cluster");
+    if has_failovers && settings.replicas.is_none() {
+        tracing::warn!(
+            "a Redis failover can lose the newest locks; set the option replicas to auto (fl.replicas=auto in a URL) to wait for a replica, or to 0 to accept the risk"
+        );
     }
 }
 

@@ -207,6 +207,11 @@ impl ServerName {
         }
     }
 
+    /// Returns true if the URL names one address, which may be a proxy.
+    pub(crate) fn is_single(&self) -> bool {
+        self.kind == DeploymentKind::Single
+    }
+
     /// Translates a request's error into an error that tells the user what happened and what to do.
     pub(crate) fn translate_error(&self, error: &RequestError) -> Error {
         let text = || self.passwords.hide(&error.text());

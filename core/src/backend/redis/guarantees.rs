@@ -6,6 +6,7 @@ use redis::{Cmd, FromRedisValue, cmd, from_redis_value};
 
 use super::transport::manager::ConnectionManager;
 use super::{RedisInner, Route};
+use crate::config::replicas::Replicas;
 use crate::diagnostics::describe::HumanDuration;
 use crate::diagnostics::guarantees::{Guarantee, Safety};
 use crate::error::Result;
@@ -98,25 +99,32 @@ impl RedisInner {
         if info.field("connected_slaves").is_empty() {
             return unknown("failover", "if it has replicas");
         }
-        let (replicas, required) =
-            (info.numeric_field("connected_slaves"), u64::from(self.replicas));
+        let replicas = info.numeric_field("connected_slaves");
         let new = |safety, text: String| Guarantee::new("failover", safety, text);
-        match required {
-            0 if replicas == 0 => new(
+        match self.replicas {
+            Replicas::NONE if replicas == 0 => new(
                 Safety::Safe,
                 "There is no replica to fail over to. While the server is down, no lock can be acquired.".into(),
             ),
-            0 => new(
+            Replicas::NONE => new(
                 Safety::Risk,
                 "A failover can forget the newest locks, because a lock doesn't wait for the replicas.".into(),
             )
-            .with_remedy("add fl.replicas=1 to the URL"),
-            _ if replicas < required => new(
+            .with_remedy("add fl.replicas=auto to the URL"),
+            Replicas::Auto if replicas == 0 => new(
+                Safety::Safe,
+                "No replica is connected, so locks don't wait for one. If you have a disconnected replica, a failover to it forgets them.".into(),
+            ),
+            Replicas::Auto => new(
+                Safety::Safe,
+                "A new lock waits for one replica while any is online, so a failover to that replica keeps the lock. A disconnected replica gives no protection.".into(),
+            ),
+            Replicas::Count(required) if replicas < u64::from(required) => new(
                 Safety::Safe,
                 format!("A lock waits for {required} replicas, but the server has {replicas}. So no lock can be acquired."),
             )
-            .with_remedy(format!("set fl.replicas to {replicas}, or add replicas")),
-            _ => new(
+            .with_remedy(format!("set fl.replicas to auto or {replicas}, or add replicas")),
+            Replicas::Count(required) => new(
                 Safety::Safe,
                 format!("A lock counts when it is on {required} of {replicas} replicas, so a failover to one of those keeps it."),
             ),

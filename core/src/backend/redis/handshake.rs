@@ -2,7 +2,7 @@
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use redis::from_redis_value;
+use redis::{cmd, from_redis_value};
 
 use super::error::{RequestError, mentions_missing_command, mentions_missing_permission};
 use super::guarantees::ServerInfo;
@@ -10,6 +10,7 @@ use super::keys::slot;
 use super::topology::cluster::NODE_REPLY_TIMEOUT;
 use super::transport::manager::ConnectionManager;
 use super::{RedisInner, Route, scripts};
+use crate::config::replicas::Replicas;
 use crate::error::{Error, ErrorKind, Result};
 use crate::runtime::clock::{Instant, with_timeout};
 
@@ -73,11 +74,19 @@ impl RedisInner {
         permissions.arg(permission_test_key).arg(self.prefix.channel(self.client));
         let mut commands = redis::pipe();
         commands.add_command(scripts::CHECK_PERMISSIONS.to_eval_with_source(&permissions));
-        if self.replicas > 0 {
-            commands.cmd("WAIT").arg(0).arg(1);
+        for words in self.replica_commands() {
+            commands.cmd(words[0]).arg(&words[1..]);
         }
         let translate_error = |error| self.server.translate_error(&error);
         let replies = retry_until_reply(|| manager.send_all(&commands)).await;
+        // Some proxies close the connection when they get a command that they don't know.
+        if self.server.is_single() && replies.as_ref().is_err_and(RequestError::is_rejection) {
+            for words in self.replica_commands() {
+                if let Ok(None) = manager.send_optional(cmd(words[0]).arg(&words[1..])).await {
+                    return Err(self.missing_replica_command_error(words[0]));
+                }
+            }
+        }
         let mut replies = replies.map_err(translate_error)?.into_iter();
         let rejections = replies.next().transpose().map_err(translate_error).and_then(|reply| {
             let rejections = reply.and_then(|reply| from_redis_value::<Vec<String>>(reply).ok());
@@ -90,7 +99,27 @@ impl RedisInner {
             self.check_version(&info)?;
         }
         self.check_rejections(&rejections?)?;
-        replies.try_for_each(|reply| reply.map(drop)).map_err(translate_error)
+        replies.zip(self.replica_commands()).try_for_each(|(reply, words)| match reply {
+            Err(error) if mentions_missing_command(&error.text()) => {
+                Err(self.missing_replica_command_error(words[0]))
+            }
+            reply => reply.map(drop).map_err(translate_error),
+        })
+    }
+
+    /// Returns a harmless call of each command that the option `replicas` needs.
+    fn replica_commands(&self) -> &'static [&'static [&'static str]] {
+        match self.replicas {
+            Replicas::NONE => &[],
+            Replicas::Count(_) => &[&["WAIT", "0", "1"]],
+            Replicas::Auto => &[&["WAIT", "0", "1"], &["ROLE"]],
+        }
+    }
+
+    fn missing_replica_command_error(&self, command: &str) -> Error {
+        self.server.unsupported(&format!(
+            "lacks {command}, which the option replicas needs; allow the command, or set replicas to 0"
+        ))
     }
 
     fn check_version(&self, info: &ServerInfo) -> Result<()> {

@@ -28,6 +28,7 @@ use self::transport::manager::ConnectionManager;
 use self::transport::script_runner::{ReplicaWait, ScriptReply, ScriptRunner};
 use self::transport::subscription::Subscription;
 use crate::backend::{Backend, EventSink, ReplyFuture};
+use crate::config::replicas::Replicas;
 use crate::config::settings::Settings;
 use crate::config::url::BackendUrl;
 use crate::diagnostics::guarantees::Guarantee;
@@ -80,8 +81,7 @@ struct RedisInner {
     client: ClientId,
     route: Route,
     subscription: Subscription,
-    /// The number of replicas that must acknowledge a grant or a renewal.
-    replicas: u32,
+    replicas: Replicas,
     request_timeout: Duration,
     /// The highest token that this client has seen. Acquires send it as a lower bound, so that
     /// tokens keep rising after a failover. The new primary may have missed the last grants, and
@@ -159,7 +159,6 @@ impl Redis {
         let subscription =
             Subscription::new(subscription_endpoint, connector, server.clone(), channel, events);
         let channel_prefix = prefix.channel_prefix();
-        let (replicas, request_timeout) = (settings.replicas, settings.request_timeout);
         let inner = RedisInner {
             server,
             prefix,
@@ -167,8 +166,8 @@ impl Redis {
             client,
             route,
             subscription,
-            replicas,
-            request_timeout,
+            replicas: settings.replicas.unwrap_or(Replicas::NONE),
+            request_timeout: settings.request_timeout,
             highest_token: AtomicU64::new(0),
         };
         Ok(Redis { inner: Arc::new(inner) })
@@ -283,12 +282,9 @@ impl RedisInner {
             self.run_with_replica_wait(&scripts::ACQUIRE, &call, slot, replica_wait).await?;
         let reply = replies::parse_acquire_reply(&reply)
             .ok_or_else(|| self.server.unexpected_reply_error("an acquire"))?;
-        let granted = matches!(
-            reply,
-            replies::AcquireScriptReply::Reply(AcquireReply::Granted(..))
-                | replies::AcquireScriptReply::AlreadyGranted(_)
-        );
-        if granted && let Err(error) = acknowledged {
+        if reply.is_grant()
+            && let Err(error) = acknowledged
+        {
             return Err(self.server.translate_error(&error).mark_request_applied());
         }
         match reply {
@@ -370,10 +366,10 @@ impl RedisInner {
                 .arg(token.get());
             self.add_to_batch(&mut batch, call, keys.slot);
         }
-        // The replicas must have the renewal too. Otherwise, a new primary would end the lease
-        // early.
+        // A fixed number of replicas must have the renewal too, or a new primary would end the lease
+        // early. `auto` accepts that risk, so that a frozen replica costs no held lease.
         let shortest = leases.iter().map(|lease| lease.waiter.ttl).min().unwrap_or_default();
-        let replica_wait = self.replica_wait(shortest);
+        let replica_wait = self.replica_wait(shortest).filter(|_| self.replicas != Replicas::Auto);
         let replies = self.run_all(&scripts::RENEW, &batch, replica_wait).await;
         let renewed = |reply: Result<Value, RequestError>| match reply {
             Ok(value) => replies::parse_renew_reply(&value)
@@ -447,7 +443,7 @@ impl RedisInner {
     /// Returns the WAIT settings for a grant with this ttl, or `None` if no replicas are required.
     /// WAIT times out long before the request, so fencelock can still undo an unacknowledged grant.
     fn replica_wait(&self, ttl: Duration) -> Option<ReplicaWait> {
-        (self.replicas > 0).then(|| ReplicaWait {
+        (self.replicas != Replicas::NONE).then(|| ReplicaWait {
             replicas: self.replicas,
             timeout_ms: whole_millis(
                 PollSchedule::FAST.request_timeout(ttl, self.request_timeout) * 2 / 5,

@@ -21,6 +21,13 @@ pub(super) enum AcquireScriptReply {
     NewerLayout,
 }
 
+impl AcquireScriptReply {
+    /// Returns true if the waiter now holds the lock on the server.
+    pub(super) fn is_grant(&self) -> bool {
+        matches!(self, Self::Reply(AcquireReply::Granted(..)) | Self::AlreadyGranted(_))
+    }
+}
+
 pub(super) fn parse_acquire_reply(reply: &Value) -> Option<AcquireScriptReply> {
     if let Some(token) = bytes(reply) {
         let token = Token::new(std::str::from_utf8(token).ok()?.parse().ok()?)?;

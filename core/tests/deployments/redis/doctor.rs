@@ -37,4 +37,7 @@ async fn a_failover_is_a_risk_unless_locks_wait_for_replicas() {
     assert_eq!(risks(&format!("{}?fl.replicas=1", pair.url())).await, ["restart"]);
     let sentinel = tokio::task::block_in_place(|| RedisSentinel::start(1));
     assert_eq!(risks(&sentinel.url()).await, ["restart", "failover"]);
+    let found = Client::connect(&sentinel.url()).await.unwrap().guarantees().await.unwrap();
+    assert_eq!(found[2].remedy.as_deref(), Some("add fl.replicas=auto to the URL"));
+    assert_eq!(risks(&format!("{}?fl.replicas=auto", sentinel.url())).await, ["restart"]);
 }

@@ -7,6 +7,7 @@ mod frozen_at_connect;
 mod managed;
 mod quorum;
 mod replicas;
+mod replicas_auto;
 mod sentinel;
 #[cfg(feature = "aws-lc-rs")]
 mod tls;

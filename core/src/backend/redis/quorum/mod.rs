@@ -19,6 +19,7 @@ use super::transport::manager::ConnectionManager;
 use super::transport::subscription::Subscription;
 use super::{RedisInner, Route, whole_millis};
 use crate::backend::{Backend, EventSink, ReplyFuture};
+use crate::config::replicas::Replicas;
 use crate::config::settings::Settings;
 use crate::config::url::BackendUrl;
 use crate::diagnostics::guarantees::Guarantee;
@@ -99,7 +100,7 @@ impl Quorum {
                 client,
                 route: Route::Single(ConnectionManager::new(endpoint, connector.clone())),
                 subscription,
-                replicas: 0,
+                replicas: Replicas::NONE,
                 request_timeout: settings.request_timeout,
                 highest_token: AtomicU64::new(0),
             };

@@ -9,6 +9,7 @@ use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, Cmd, ConnectionAddr, Pipeline, RedisError, RedisResult, Value};
 
 use super::connector::Connector;
+use super::replication::SharedWait;
 use super::socket::SocketState;
 use super::system::DirectDriver;
 use crate::backend::redis::error::RequestError;
@@ -55,6 +56,7 @@ pub(crate) struct Connection {
     address: ConnectionAddr,
     /// The primary's replica count when the connection was opened. It is set only with Sentinel.
     initial_replica_count: AtomicUsize,
+    pub(super) shared_wait: SharedWait,
 }
 
 /// Polls the I/O future of the `redis` crate, which writes queued requests and delivers replies.
@@ -135,6 +137,7 @@ impl Connection {
             overdue_after: (connector.retry_interval * 9 / 10).max(SILENCE_TIMEOUT),
             address,
             initial_replica_count: AtomicUsize::new(0),
+            shared_wait: SharedWait::default(),
         });
         // Any reply shows that the server speaks the protocol and accepts the client's certificate.
         let reply = connection.send(&redis::cmd("PING")).await.map_err(explain)?;

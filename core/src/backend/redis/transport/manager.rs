@@ -112,9 +112,22 @@ impl ConnectionManager {
         &self,
         commands: &Pipeline,
     ) -> Result<Vec<Result<Value, RequestError>>, RequestError> {
-        let connection = self.main.connection().await?;
+        self.send_all_on(&*self.connection().await?, commands).await
+    }
+
+    /// Returns the current connection, for a caller whose requests must all use the same one.
+    pub(super) async fn connection(&self) -> Result<Arc<Connection>, RequestError> {
+        self.main.connection().await
+    }
+
+    /// Sends commands like [`send_all`](Self::send_all), on the given connection.
+    pub(super) async fn send_all_on(
+        &self,
+        connection: &Connection,
+        commands: &Pipeline,
+    ) -> Result<Vec<Result<Value, RequestError>>, RequestError> {
         let replies = connection.send_all(commands).await?;
-        Ok(replies.into_iter().map(|reply| self.main.check_reply(&connection, reply)).collect())
+        Ok(replies.into_iter().map(|reply| self.main.check_reply(connection, reply)).collect())
     }
 
     /// Sends a command that locks don't need. Returns `None` if the server rejects it.

@@ -3,6 +3,7 @@
 mod connection;
 pub(super) mod connector;
 pub(super) mod manager;
+mod replication;
 mod reply_limits;
 pub(super) mod script_runner;
 mod socket;

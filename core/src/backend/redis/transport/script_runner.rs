@@ -1,32 +1,40 @@
 //! Runs script calls on one server.
 //!
-//! Some commands must share a pipeline: ASKING comes before the call, and WAIT after it. If the
-//! server doesn't know the script, the call is retried with the script's source.
+//! Some commands must share a pipeline: ASKING comes before the call, and WAIT or ROLE after it. If
+//! the server doesn't know the script, the call is retried with the script's source.
 
 use redis::{Cmd, Pipeline, Value};
 
 use super::manager::ConnectionManager;
 use crate::backend::redis::error::RequestError;
-use crate::backend::redis::replies::parse_unsigned;
+use crate::backend::redis::replies::{parse_acquire_reply, parse_unsigned};
 use crate::backend::redis::scripts::Script;
+use crate::config::replicas::Replicas;
 
 /// The maximum number of retries per call: one after NOSCRIPT, and one after READONLY.
 const MAX_RETRIES: usize = 2;
 
-/// The arguments of WAIT: the number of replicas that must acknowledge a write, and the timeout.
+/// The replicas that must acknowledge a write, and the timeout. `Auto` is only for single calls.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReplicaWait {
-    pub(crate) replicas: u32,
+    pub(crate) replicas: Replicas,
     pub(crate) timeout_ms: u64,
 }
 
 impl ReplicaWait {
+    fn required(self) -> u32 {
+        match self.replicas {
+            Replicas::Auto => 1,
+            Replicas::Count(count) => count,
+        }
+    }
+
     /// Builds the WAIT command, which counts the replicas that have applied this connection's
     /// writes. Replication is ordered, so those replicas also have everything that other clients
     /// wrote before.
     fn command(self) -> Cmd {
         let mut wait = redis::cmd("WAIT");
-        wait.arg(self.replicas).arg(self.timeout_ms);
+        wait.arg(self.required()).arg(self.timeout_ms);
         wait
     }
 
@@ -36,10 +44,10 @@ impl ReplicaWait {
     ) -> Result<(), RequestError> {
         let count =
             reply.and_then(Result::ok).and_then(|reply| parse_unsigned(&reply)).unwrap_or(0);
-        if count >= u64::from(self.replicas) {
+        if count >= u64::from(self.required()) {
             return Ok(());
         }
-        Err(RequestError::Unacknowledged { replicas: self.replicas, timeout_ms: self.timeout_ms })
+        Err(RequestError::Unacknowledged { replicas: self.required(), timeout_ms: self.timeout_ms })
     }
 }
 
@@ -88,14 +96,25 @@ impl ScriptRunner<'_> {
         }
         commands.add_command(call.clone());
         if let Some(replica_wait) = self.replica_wait {
-            commands.add_command(replica_wait.command());
+            commands.add_command(match replica_wait.replicas {
+                Replicas::Auto => redis::cmd("ROLE"),
+                Replicas::Count(_) => replica_wait.command(),
+            });
         }
-        let mut replies = manager.send_all(&commands).await?.into_iter();
+        let connection = manager.connection().await?;
+        let mut replies = manager.send_all_on(&connection, &commands).await?.into_iter();
         if asking {
             replies.next();
         }
         let value = replies.next().ok_or(RequestError::NoNodeForSlot)??;
         let acknowledged = match self.replica_wait {
+            Some(ReplicaWait { replicas: Replicas::Auto, timeout_ms }) => {
+                let is_grant = parse_acquire_reply(&value).is_some_and(|reply| reply.is_grant());
+                match replies.next().unwrap_or(Ok(Value::Nil)) {
+                    Ok(role) if is_grant => connection.wait_for_any_replica(role, timeout_ms).await,
+                    role => role.map(drop),
+                }
+            }
             Some(replica_wait) => replica_wait.check_replicas_acknowledged(replies.next()),
             None => Ok(()),
         };

@@ -1,0 +1,28 @@
+//! The values of the option `replicas`.
+
+/// Says how many Redis replicas must have a lock before it counts. A `u32` converts to
+/// [`Count`](Replicas::Count).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Replicas {
+    /// Makes each grant wait for one replica, if the primary has any online.
+    ///
+    /// A primary without replicas grants at once, so locks continue after a failover, but a
+    /// disconnected replica gives no protection. Renewals and releases never wait.
+    Auto,
+    /// Makes each grant and each renewal wait for this many replicas, from 0 to 100.
+    ///
+    /// While the primary has fewer, no lock can be acquired, and held leases end at their deadline.
+    Count(u32),
+}
+
+impl Replicas {
+    /// The default, which waits for no replica.
+    pub(crate) const NONE: Replicas = Replicas::Count(0);
+}
+
+impl From<u32> for Replicas {
+    fn from(count: u32) -> Self {
+        Replicas::Count(count)
+    }
+}

@@ -1,0 +1,190 @@
+//! `replicas=auto`: a grant waits for one replica if the primary has any online.
+
+use std::time::{Duration, Instant};
+
+use fencelock::{Client, ClientOptions, Error, ErrorKind, LockOptions, Replicas};
+use fencelock_testkit::proxy::{Direction, Fault, Proxy};
+use fencelock_testkit::redis::{
+    CommandProxy, RedisCluster, RedisPair, RedisSentinel, RedisServer, calls, wait_for_replicas,
+};
+use futures_util::future::join_all;
+
+use crate::common::{expect_soon, lock, ms, spawn_waiter, wait_until};
+
+const LONG_TTL: Duration = Duration::from_secs(60);
+/// This hash tag puts all locks on the first node of a cluster, which has the replica.
+const PREFIX: &str = "{b}:";
+
+async fn connect(url: &str) -> Result<Client, Error> {
+    Client::connect_with(url, ClientOptions::new().prefix(PREFIX).replicas(Replicas::Auto)).await
+}
+
+fn wait_for_replica(primary: &RedisServer) {
+    wait_for_replicas(&mut primary.blocking_connection(), PREFIX, 1);
+}
+
+fn assert_names_the_replica(error: &Error) {
+    assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
+    assert!(error.to_string().contains("replica did not acknowledge"), "{error}");
+}
+
+/// Freezes the last server, which is the only replica of the first, and then kills the replica.
+async fn freeze_and_kill_the_replica(url: &str, servers: &mut [RedisServer]) {
+    let [primary, .., replica] = servers else { panic!("no replica") };
+    wait_for_replica(primary);
+    let (client, other) = (connect(url).await.unwrap(), connect(url).await.unwrap());
+    let held = lock(&client, "held", ms(3_000)).acquire().await.unwrap();
+    let handed_over = lock(&client, "wanted", LONG_TTL).acquire().await.unwrap();
+    let claim = spawn_waiter(&other, &lock(&other, "wanted", LONG_TTL)).await;
+    let travelling = lock(&client, "travels", LONG_TTL).acquire().await.unwrap();
+    replica.freeze();
+
+    let detached = travelling.detach().await.unwrap();
+    let resume = tokio::spawn(async move { other.resume(&detached).await });
+    // Each waiter retries several times, and then finds its own earlier grant.
+    let waiters = join_all((0..20).map(|n| {
+        let options = if n % 4 == 0 { LockOptions::new().shared() } else { LockOptions::new() };
+        let lock = client.lock_with(&format!("free {n}"), options).unwrap();
+        async move { lock.acquire_timeout(ms(7_000)).await }
+    }));
+    let meanwhile = async {
+        let error = lock(&client, "tried", LONG_TTL).try_acquire().await.unwrap_err();
+        assert_names_the_replica(&error);
+        assert!(lock(&client, "held", LONG_TTL).try_acquire().await.unwrap().is_none());
+        handed_over.release().await.unwrap();
+        // Behind the waiters' WAITs, most renewals would take 50 ms or more.
+        let mut slow = 0;
+        for _ in 0..40 {
+            let start = Instant::now();
+            held.renew().await.unwrap();
+            slow += u32::from(start.elapsed() >= ms(45));
+        }
+        assert!(slow < 10, "{slow} renewals were slow");
+    };
+    for result in tokio::join!(waiters, meanwhile).0 {
+        assert_names_the_replica(&result.unwrap_err());
+    }
+    assert!(!claim.is_finished() && !resume.is_finished());
+    held.release().await.unwrap();
+    wait_until("the withdrawal of the unconfirmed grants", || async {
+        client.list().await.unwrap().len() == ["wanted", "travels"].len()
+    })
+    .await;
+
+    replica.kill();
+    expect_soon("the handover", claim).await.unwrap().release().await.unwrap();
+    expect_soon("the resume", resume).await.unwrap().unwrap().release().await.unwrap();
+    assert!(lock(&client, "tried", LONG_TTL).try_acquire().await.unwrap().is_some());
+}
+
+/// Kills the primary right after a grant. Its successor has the lease, but no replica.
+async fn kill_the_primary(url: &str, primary: &mut RedisServer) {
+    wait_for_replica(primary);
+    let (client, other) = (connect(url).await.unwrap(), connect(url).await.unwrap());
+    let kept = lock(&client, "kept", LONG_TTL).acquire().await.unwrap();
+    primary.kill();
+    lock(&client, "free", LONG_TTL).acquire().await.unwrap().release().await.unwrap();
+    kept.renew().await.unwrap();
+    let waiting = spawn_waiter(&client, &lock(&other, "kept", LONG_TTL)).await;
+    kept.release().await.unwrap();
+    assert!(expect_soon("the handover", waiting).await.unwrap().token() > kept.token());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g1_under_sentinel_a_frozen_replica_stops_only_grants() {
+    let mut service = RedisSentinel::start_with_default_times(1);
+    freeze_and_kill_the_replica(&service.url(), &mut service.servers).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g1_on_a_cluster_a_frozen_replica_stops_only_grants() {
+    let mut cluster = RedisCluster::start_with(1, &[]);
+    freeze_and_kill_the_replica(&cluster.url(), &mut cluster.nodes).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g4_under_sentinel_locks_continue_on_a_new_primary_without_replicas() {
+    let mut service = RedisSentinel::start(1);
+    kill_the_primary(&service.url(), &mut service.servers[0]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g4_on_a_cluster_locks_continue_on_a_new_primary_without_replicas() {
+    let mut cluster = RedisCluster::start_with(1, &["--cluster-node-timeout", "2000"]);
+    kill_the_primary(&cluster.url(), &mut cluster.nodes[0]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g4_one_of_two_replicas_is_enough() {
+    let service = RedisSentinel::start_with_default_times(2);
+    wait_for_replicas(&mut service.servers[0].blocking_connection(), PREFIX, 2);
+    service.servers[1].freeze();
+    let client = connect(&service.url()).await.unwrap();
+    assert!(lock(&client, "a", LONG_TTL).try_acquire().await.unwrap().is_some());
+}
+
+/// New grants keep coming, so the replica never has the newest write of the client's connection.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g1_a_lagging_replica_that_joins_later_has_each_granted_lock() {
+    let primary = RedisServer::start_with(&["--repl-diskless-sync-delay", "0"]);
+    let client = connect(&format!("{}?protocol=3", primary.url())).await.unwrap();
+    lock(&client, "alone", LONG_TTL).acquire().await.unwrap().release().await.unwrap();
+    let link = Proxy::to(primary.port());
+    let replica = RedisServer::start_with(&["--replicaof", "127.0.0.1", &link.port().to_string()]);
+    wait_for_replica(&primary);
+    link.inject(Direction::Replies, Fault::Delay(ms(200)));
+    let acquire = async |n: u64| {
+        tokio::time::sleep(ms(40 * n)).await;
+        let lease = lock(&client, &n.to_string(), LONG_TTL).try_acquire().await.unwrap().unwrap();
+        let holder: String = replica.query(&["GET", &format!("{PREFIX}{n}")]);
+        assert!(holder.contains(&lease.owner()), "{holder}");
+    };
+    join_all((0..80).map(acquire)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_grant_sends_wait() {
+    let pair = RedisPair::start();
+    let (client, other) =
+        (connect(&pair.url()).await.unwrap(), connect(&pair.url()).await.unwrap());
+    let lease = lock(&client, "a", LONG_TTL).acquire().await.unwrap();
+    let mut connection = pair.primary.connection().await.unwrap();
+    let before = calls(&mut connection, &["wait"]).await.unwrap();
+    let error = lock(&other, "a", LONG_TTL).acquire_timeout(ms(100)).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Timeout, "{error}");
+    lease.renew().await.unwrap();
+    lease.release().await.unwrap();
+    assert_eq!(calls(&mut connection, &["wait"]).await.unwrap(), before);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g10_connect_names_a_missing_command() {
+    for command in ["WAIT", "ROLE"] {
+        let server = RedisServer::start_with(&["--rename-command", command, ""]);
+        let disconnecting =
+            CommandProxy::to(server.port(), move |words| (words[0] != command).then_some(words));
+        for url in [server.url(), disconnecting.url()] {
+            let error = connect(&url).await.unwrap_err();
+            assert_eq!(error.kind(), ErrorKind::Unsupported, "{error}");
+            assert!(error.to_string().contains(&format!("lacks {command}")), "{error}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g10_the_documented_permissions_are_needed_and_enough() {
+    let page = include_str!("../../../docs/backends/redis.md");
+    let user = page.lines().find(|line| line.starts_with("ACL SETUSER fencelock")).unwrap();
+    assert!(page.contains("| `+wait`, `+role` | `replicas=auto`"));
+    let pair = RedisPair::start();
+    let url = pair.url().replace("//", "//fencelock:secret@") + "?fl.replicas=auto";
+    for denied in ["-wait", "-role"] {
+        pair.primary.query::<()>(&user.split(' ').chain(["+wait", "+role"]).collect::<Vec<_>>());
+        let lock = lock(&Client::connect(&url).await.unwrap(), "a", LONG_TTL);
+        lock.acquire().await.unwrap().release().await.unwrap();
+        pair.primary.query::<()>(&["ACL", "SETUSER", "fencelock", denied]);
+        for error in [lock.acquire().await.unwrap_err(), Client::connect(&url).await.unwrap_err()] {
+            assert_eq!(error.kind(), ErrorKind::AuthFailed, "{error}");
+        }
+    }
+}
