@@ -387,6 +387,12 @@ void fencelock_client_options_set_lazy(fencelock_client_options *options, bool l
 void fencelock_client_options_set_replicas(fencelock_client_options *options, uint32_t replicas);
 
 /**
+ * Makes each grant wait for one replica if the primary has any online (Redis), as
+ * `fl.replicas=auto` does in a URL. Renewals and releases never wait.
+ */
+void fencelock_client_options_set_replicas_auto(fencelock_client_options *options);
+
+/**
  * Sets the longest ttl that a lock may have (Redis quorum). A restarted or emptied
  * server gives no votes for this time. All clients of the servers need the same value.
  *

@@ -7,7 +7,7 @@ use std::ffi::c_char;
 use std::ptr;
 use std::sync::{Mutex, PoisonError};
 
-use fencelock::{ClientOptions, LockOptions, Result};
+use fencelock::{ClientOptions, LockOptions, Replicas, Result};
 use fencelock_shared::duration;
 use fencelock_shared::handles::HandleTarget;
 
@@ -167,6 +167,15 @@ pub extern "C" fn fencelock_client_options_set_replicas(
     replicas: u32,
 ) {
     set(options, |o: ClientOptions| Ok(o.replicas(replicas)));
+}
+
+/// Makes each grant wait for one replica if the primary has any online (Redis), as
+/// `fl.replicas=auto` does in a URL. Renewals and releases never wait.
+#[unsafe(no_mangle)]
+pub extern "C" fn fencelock_client_options_set_replicas_auto(
+    options: *mut fencelock_client_options,
+) {
+    set(options, |o: ClientOptions| Ok(o.replicas(Replicas::Auto)));
 }
 
 /// Sets the longest ttl that a lock may have (Redis quorum). A restarted or emptied

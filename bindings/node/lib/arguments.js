@@ -24,6 +24,11 @@ function count(value, what) {
   return typeof value === 'number' ? value : wrongType(value, what, 'a whole number')
 }
 
+function countOrAuto(value, what) {
+  const is = typeof value === 'number' || value === 'auto'
+  return is ? value : wrongType(value, what, "'auto' or a whole number")
+}
+
 function flag(value, what) {
   return typeof value === 'boolean' ? value : wrongType(value, what, 'a boolean')
 }
@@ -59,4 +64,4 @@ function options(given, known) {
   return read
 }
 
-module.exports = { text, number, count, flag, oneOf, signal, options, wrongType }
+module.exports = { text, number, count, countOrAuto, flag, oneOf, signal, options, wrongType }

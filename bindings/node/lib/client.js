@@ -14,7 +14,7 @@ const CLIENT_OPTIONS = {
   requestTimeout: check.number,
   lazy: check.flag,
   prefix: check.text,
-  replicas: check.count,
+  replicas: check.countOrAuto,
   longestTtl: check.number,
   collection: check.text,
   root: check.text,

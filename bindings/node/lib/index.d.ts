@@ -22,8 +22,11 @@ export interface ClientOptions {
   lazy?: boolean
   /** The text before the name in the key (Redis), default `fencelock:`. */
   prefix?: string
-  /** The number of replicas that must confirm a lease before it counts (Redis), default 0. */
-  replicas?: number
+  /**
+   * The number of replicas that must confirm each grant and renewal (Redis), default 0. With
+   * `'auto'`, only a grant waits, for one replica, and only if the primary has any online.
+   */
+  replicas?: number | 'auto'
   /**
    * The longest ttl of a lock, the same for all clients (Redis quorum): 3 s to 24 h,
    * default 30 000.

@@ -31,7 +31,7 @@ impl Client {
                 "connect_timeout" => options.connect_timeout(seconds(CLIENT_TIMEOUT_RANGE)?),
                 "request_timeout" => options.request_timeout(seconds(CLIENT_TIMEOUT_RANGE)?),
                 "longest_ttl" => options.longest_ttl(seconds(LONGEST_TTL_RANGE)?),
-                "replicas" => options.set(name, &convert::integer(&value, name)?.to_string())?,
+                "replicas" => options.set(name, &convert::integer_or_auto(&value, name)?)?,
                 "lazy" => options.lazy(convert::flag(&value, name)?),
                 _ => options.set(name, &convert::text(&value, name)?)?,
             };

@@ -74,6 +74,13 @@ pub(crate) fn integer(value: &Bound<'_, PyAny>, what: &str) -> Result<i128, Call
     Ok(value.extract().unwrap_or(i128::MAX))
 }
 
+/// Returns an `int` or the string `"auto"` as text.
+pub(crate) fn integer_or_auto(value: &Bound<'_, PyAny>, what: &str) -> Result<String, CallError> {
+    let auto = text(value, what).ok().filter(|text| text == "auto");
+    auto.or_else(|| Some(integer(value, what).ok()?.to_string()))
+        .ok_or_else(|| wrong_type(value, what, "int or \"auto\""))
+}
+
 pub(crate) fn flag(value: &Bound<'_, PyAny>, what: &str) -> Result<bool, CallError> {
     match value.cast::<PyBool>() {
         Ok(flag) => Ok(flag.is_true()),

@@ -152,7 +152,7 @@ def test_g10_urls(monkeypatch: pytest.MonkeyPatch) -> None:
             fencelock.connect("memory:", **{option: "1"})  # type: ignore[arg-type]
 
     texts = ("prefix", "password_file", "tls_ca", "sentinel_user", "sentinel_password")
-    numbers = [("replicas", 1, "1"), ("longest_ttl", 5.0, "5")]
+    numbers = [("replicas", 1, "1"), ("replicas", "auto", "all"), ("longest_ttl", 5.0, "5")]
     cases: list[tuple[str, object, object]] = [*numbers, *((n, "x", 1) for n in texts)]
     for key, right, wrong in cases:
         if key != "prefix":  # memory: has no such key

@@ -3,7 +3,7 @@
 import builtins
 from collections.abc import Coroutine, Iterable
 from datetime import timedelta
-from typing import Any, Protocol, TypedDict
+from typing import Any, Literal, Protocol, TypedDict
 from weakref import WeakKeyDictionary
 
 from . import _exit, _native
@@ -30,7 +30,7 @@ class ClientOptions(TypedDict, total=False):
     request_timeout: float | timedelta | None
     lazy: bool | None
     prefix: str | None
-    replicas: int | None
+    replicas: int | Literal["auto"] | None
     longest_ttl: float | timedelta | None
     collection: str | None
     root: str | None

@@ -96,6 +96,17 @@ public final class ClientOptions {
     }
 
     /**
+     * Sets the replicas as {@code fl.replicas} does in a URL (Redis). With {@code "auto"}, a grant
+     * waits for one replica if the primary has any online, and renewals never wait.
+     *
+     * @param replicas {@code "auto"}, or a number as for {@link #replicas(int)}
+     * @return these options with this value
+     */
+    public ClientOptions replicas(String replicas) {
+        return with("replicas", replicas);
+    }
+
+    /**
      * Sets the longest ttl that a lock may have (Redis quorum). A restarted or emptied
      * server gives no votes for this time. All clients of the servers need the same value.
      *

@@ -112,6 +112,7 @@ class ClientTest {
         ClientOptions none = ClientOptions.defaults();
         for (ClientOptions ofServers : List.of(
                 none.replicas(1),
+                none.replicas("auto"),
                 none.longestTtl(Duration.ofSeconds(5)),
                 none.username("x"),
                 none.password("x"),

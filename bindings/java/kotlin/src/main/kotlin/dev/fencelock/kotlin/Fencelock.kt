@@ -170,6 +170,9 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
 
     /** Connects clients. */
     public companion object {
+        /** Makes a grant wait for one replica if the primary has any online; see [connect]. */
+        public const val REPLICAS_AUTO: Int = Int.MIN_VALUE
+
         /** The version of the native library. */
         public val version: String
             get() {
@@ -190,7 +193,7 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
          *   service that may start before its server
          * @param prefix the text before the name in the key (Redis)
          * @param replicas the number of replicas that must acknowledge a grant before it counts
-         *   (Redis); 0 by default
+         *   (Redis), or [REPLICAS_AUTO]; 0 by default
          * @param longestTtl the longest ttl that a lock may have, the same for all clients (a
          *   quorum of Redis servers); 3 s to 24 h, 30 s by default
          * @param collection the collection that keeps the locks, as `database.collection` (MongoDB)
@@ -237,7 +240,7 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
             val textOptions = mapOf(
                 "lazy" to lazy?.toString(),
                 "prefix" to prefix,
-                "replicas" to replicas?.toString(),
+                "replicas" to (if (replicas == REPLICAS_AUTO) "auto" else replicas?.toString()),
                 "longest_ttl_ms" to longestTtl?.inWholeMilliseconds?.toString(),
                 "collection" to collection,
                 "root" to root,

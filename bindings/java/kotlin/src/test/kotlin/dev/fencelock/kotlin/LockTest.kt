@@ -450,6 +450,7 @@ class LockTest {
         assertFails<InvalidArgumentException> { Fencelock.connect("memory:", requestTimeout = Duration.ZERO) }
         assertFails<InvalidArgumentException> { Fencelock.connect("zookeeper://127.0.0.1:1/", nodeLayout = "x") }
         assertFails<InvalidArgumentException> { Fencelock.connect("memory:", replicas = 1) }
+        Fencelock.connect("redis://127.0.0.1:1/", lazy = true, replicas = Fencelock.REPLICAS_AUTO).close()
         assertFails<InvalidArgumentException> { Fencelock.connect("memory:", longestTtl = 5.seconds) }
         assertFails<InvalidArgumentException> { Fencelock.connect("memory:", username = "x") }
         assertFails<InvalidArgumentException> { Fencelock.connect("memory:", password = "x") }

@@ -50,6 +50,9 @@ final class ClientFactory {
         ClientOptions options = ClientOptions.defaults()
                 .username(Objects.toString(properties.getUsername(), ""))
                 .password(Objects.toString(properties.getPassword(), ""));
+        if (StringUtils.hasText(properties.getReplicas())) {
+            options = options.replicas(properties.getReplicas());
+        }
         Fencelock client = Fencelock.connect(url, options.lazy(true));
         LogFactory.getLog(ClientFactory.class)
                 .info("fencelock keeps its locks in " + ServerUrl.withoutSecrets(url) + " (from " + origin + ")");

@@ -28,6 +28,12 @@ public class FencelockProperties {
     /** Password for the backend, which replaces the one in the URL and needs no percent-encoding. */
     private String password;
 
+    /**
+     * Redis replicas that must have a lock before it counts: a number, or "auto" for one replica if
+     * the primary has any online. Overrides fl.replicas in the URL.
+     */
+    private String replicas;
+
     /** Longest time that @Locked and Locks wait for a lock. */
     private Duration timeout = Duration.ofSeconds(30);
 
@@ -78,6 +84,14 @@ public class FencelockProperties {
 
     public void setPassword(String password) {
         this.password = password;
+    }
+
+    public String getReplicas() {
+        return replicas;
+    }
+
+    public void setReplicas(String replicas) {
+        this.replicas = replicas;
     }
 
     public Duration getTimeout() {

@@ -159,6 +159,17 @@ class ServerSettingsTest {
     }
 
     @Test
+    void replicasApplyToTheServerOfSpringBoot() {
+        redis().run(context -> {
+            FencelockProperties properties = new FencelockProperties();
+            properties.setReplicas("auto");
+            ClientFactory.connect(properties, context).close();
+            properties.setReplicas("all");
+            assertThatThrownBy(() -> ClientFactory.connect(properties, context)).hasMessageContaining("expected auto");
+        });
+    }
+
+    @Test
     void noServerOrTwoServersStopTheStart() {
         assertRejected("no RedisConnectionFactory", new ApplicationContextRunner());
         assertRejected("both Redis and MongoDB", app("(Data)?Redis|Mongo", ""));
