@@ -15,6 +15,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 import pymongo
+import redis
 
 HERE = Path(__file__).resolve().parent
 TARGET = HERE.parents[1] / "target"
@@ -64,6 +65,20 @@ class Rig(ExitStack):
         host = f"{url.netloc.partition(':')[0]}:{self.start(TARGET / 'bench/link', port).receive()}"
         query = "directConnection=true" if server == "MongoDB" else ""
         return url._replace(netloc=host, query=query).geturl()
+
+    def add_replica(self) -> None:
+        """Gives Redis a replica behind a link of its own, and waits until the replica follows."""
+        kit = self.start(TARGET / "debug/testkit", "serve", "redis")
+        assert kit.stdout
+        replica = self.enter_context(redis.Redis.from_url(kit.stdout.readline().decode().strip()))
+        url = self.link("Redis")
+        primary = self.enter_context(redis.Redis.from_url(url, socket_timeout=None))
+        primary.config_set("repl-diskless-sync-delay", 0)
+        replica.replicaof("127.0.0.1", urlsplit(url).port)
+        # The first WAIT can succeed before the primary streams its writes.
+        for _ in range(2):
+            primary.set("in sync", 1)
+            assert primary.wait(1, HANG * 1000) == 1, "the replica doesn't follow"
 
     def describe(self) -> str:
         """Measures the link and the disk."""

@@ -12,7 +12,7 @@ cd "$(dirname "$0")/../.."
 out=target/bench
 quick= rounds=3
 if [[ ${1:-} == --quick ]]; then quick=$1 rounds=1 && shift; fi
-all="hot-redis hot-mongodb hot-zookeeper sale lone free crowd speed backends"
+all="hot-redis hot-mongodb hot-zookeeper sale lone free crowd replicas speed backends"
 tables=${*:-$all}
 fail() { echo "$1" >&2 && exit 1; }
 for table in $tables; do [[ " $all " == *" $table "* ]] || fail "unknown table $table; expected one of $all"; done
@@ -53,6 +53,7 @@ measure() {
 	hot-*) over_link "$1" "redis,${1#hot-}" ;;
 	sale) over_link sale redis,postgresql ;;
 	lone | free | crowd) over_link "$1" redis,mongodb,zookeeper ;;
+	replicas) over_link replicas redis ;;
 	backends) on_loopback backends redis,mongodb,zookeeper ;;
 	speed)
 		printf '| fencelock | The other lock | Ratio | Median times |\n|---|---|--:|---|\n'

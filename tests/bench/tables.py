@@ -247,6 +247,27 @@ def crowd(rig: Rig, rounds: int) -> Rows:
         yield [f"{server}: {lock}", *figures, *worst]
 
 
+def replicas(rig: Rig, rounds: int) -> Rows:
+    rig.add_replica()
+    url = f"{rig.link('Redis')}?fl.replicas="
+    workers = {value: rig.workers(PROCESSES, "callers.py", url + value) for value in ("0", "auto")}
+    # The processes, the callers in each, and their work.
+    loads = {
+        "One caller, a free lock": (1, 1, 0.0),
+        "48 callers, an empty critical section": (PROCESSES, CALLERS, 0.0),
+        "48 callers, 5 ms of work": (PROCESSES, CALLERS, 0.005),
+    }
+
+    def run(key: tuple[str, str]) -> Run:
+        processes, callers, work = loads[key[0]]
+        return contend(workers[key[1]][:processes], "fencelock", callers, work)
+
+    runs = in_rounds(list(product(loads, workers)), rounds, run)
+    yield ["Throughput", *(f"`replicas={value}`" for value in workers)]
+    for load in loads:
+        yield [load, *(cells(runs[load, value], runs[load, "0"])[0] for value in workers)]
+
+
 SECTIONS: dict[str, Callable[[Rig, int], Rows]] = {
     **{f"hot-{server.lower()}": partial(hot, server) for server in PEERS},
     "sale": sale,
@@ -254,6 +275,7 @@ SECTIONS: dict[str, Callable[[Rig, int], Rows]] = {
     "free": free,
     "node-link": node_link,
     "crowd": crowd,
+    "replicas": replicas,
 }
 
 with Rig() as rig:

@@ -60,8 +60,10 @@ pub(crate) struct Plan {
     pub(crate) topology: Topology,
     /// The number of servers, sentinels included.
     pub(crate) servers: usize,
-    /// True if clients set the option `replicas`.
+    /// True if clients set `replicas=1`, so that a failover loses nothing.
     pub(crate) waits_for_replica: bool,
+    /// True if clients otherwise set `replicas=auto`, with which a failover may still lose locks.
+    pub(crate) has_auto_replicas: bool,
     pub(crate) clients: usize,
     pub(crate) names: &'static [&'static str],
     /// The shortest ttl. Most other times are fractions or multiples of it.
@@ -117,6 +119,7 @@ impl Plan {
                 Topology::Quorum => pick(&[3, 3, 3, 5]),
             },
             waits_for_replica: topology == Topology::Sentinel && chance(0.5),
+            has_auto_replicas: topology == Topology::Sentinel && seed % 8 >= 4,
             clients: pick(&[2, 3, 3, 4]),
             names: &NAMES[..pick(&[1, 1, 2, 3])],
             ttl,

@@ -213,6 +213,8 @@ fn execute(
 ) -> Frame {
     let mut servers = world.servers();
     servers.request_count += 1;
+    // Like a replication offset, this count rises with each write.
+    let offset = Frame::Integer(servers.request_count as i64);
     let replicas = vec![Frame::texts(["replica", "6379", "0"]); servers.has_replica(index).into()];
     let node = &mut servers.nodes[index];
     let text = |text: &str| Frame::Text(text.into());
@@ -221,7 +223,7 @@ fn execute(
         "SENTINEL" => return Frame::texts([format!("s{}", node.named_primary), "6379".into()]),
         "ROLE" if node.redis.is_replica => return Frame::texts(["slave"]),
         "ROLE" => {
-            return Frame::Array(vec![text("master"), Frame::Integer(0), Frame::Array(replicas)]);
+            return Frame::Array(vec![text("master"), offset, Frame::Array(replicas)]);
         }
         "SUBSCRIBE" if node.redis.denied_command != Some("SUBSCRIBE") => {
             node.subscribers.retain(|(_, pipe)| !pipe.is_closed() && pipe != connection);

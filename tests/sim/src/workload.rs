@@ -140,6 +140,8 @@ pub(crate) async fn connect(world: &World, lazy: bool) -> Option<Client> {
         options = options.longest_ttl(world.plan.longest_ttl());
     } else if world.plan.waits_for_replica {
         options = options.replicas(1);
+    } else if world.plan.has_auto_replicas {
+        options = options.replicas(fencelock::Replicas::Auto);
     }
     let began = now();
     let client = Client::connect_with(&world.plan.url(), options).await;

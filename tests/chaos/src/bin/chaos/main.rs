@@ -18,7 +18,7 @@ use crate::scenarios::Scenario;
 #[derive(Parser)]
 #[command(about = "Injects faults at random moments into real servers and processes")]
 enum Command {
-    /// Runs every scenario on each of its backends, and writes the table of results to a file
+    /// Runs every scenario but `failover-loses-grant`, and writes the table of results to a file
     All { table: PathBuf },
     #[command(flatten)]
     Scenario(Scenario),
@@ -42,7 +42,7 @@ fn main() -> Result<()> {
 
 /// Runs each scenario in its own process, so that none counts the memory or threads of another.
 fn run_all(table: PathBuf) -> Result<()> {
-    std::fs::write(&table, outcome::TABLE_HEADER)?;
+    std::fs::write(&table, "")?;
     let mut failed = Vec::new();
     for arguments in scenarios::ALL {
         let mut command = std::process::Command::new(std::env::current_exe()?);

@@ -4,7 +4,7 @@ use std::fs::OpenOptions;
 use std::io::{self, Write};
 use std::path::Path;
 
-pub(crate) const TABLE_HEADER: &str = "\
+const TABLE_HEADER: &str = "\
     | Fault | Times | Locks granted | Overlaps | Longest time without a holder |\n\
     |---|--:|--:|--:|--:|\n";
 /// A few violations say as much as hundreds of the same kind.
@@ -56,6 +56,9 @@ impl Outcome {
 
     pub(crate) fn append_rows(&self, table: &Path) -> io::Result<()> {
         let mut file = OpenOptions::new().append(true).open(table)?;
+        if file.metadata()?.len() == 0 {
+            file.write_all(TABLE_HEADER.as_bytes())?;
+        }
         for TableRow { fault, times, grants, allowed_overlaps, longest_gap_ms } in &self.rows {
             let overlaps = *allowed_overlaps as usize + self.violations.len();
             let gap = longest_gap_ms.map_or_else(String::new, |ms| format!("{:.1} s", ms / 1e3));

@@ -41,7 +41,8 @@ pub(crate) enum Scenario {
     Zookeeper(zookeeper::Scenario),
 }
 
-/// The arguments of all runs, in the order of the published table.
+/// The arguments of all runs, in the order of the published table. `failover-loses-grant` has a
+/// table of its own, so `run.sh` starts that scenario separately.
 pub(crate) const ALL: &[&str] = &[
     "memory-flat",
     "redis frozen-server",
@@ -51,7 +52,6 @@ pub(crate) const ALL: &[&str] = &[
     "redis many-leases",
     "cancel redis",
     "crash redis --seconds 20 --victims 3",
-    "redis failover-loses-grant",
     "redis lost-replies",
     "redis quorum",
     "mongodb first-use",

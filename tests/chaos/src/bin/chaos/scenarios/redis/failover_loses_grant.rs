@@ -42,6 +42,8 @@ impl AcquireTiming {
     }
 }
 
+/// The setting that loses no grant. `auto` does, because the cut disconnects the only replica.
+const STRICT: &str = "1";
 /// Longer than any round, so that no lease expires by itself.
 const TTL: Duration = Duration::from_secs(60);
 /// Longer than any step of this scenario takes.
@@ -49,8 +51,13 @@ const HANG_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(crate) async fn run(options: Options) -> Result<Outcome> {
     let mut outcome = Outcome::default();
-    for replicas in [0, 1] {
-        let tally = Series::new(replicas).await?.run(options.rounds * 7 / 5).await?;
+    // The series run at the same time, because each mostly waits for its replicas.
+    let rounds = options.rounds * 7 / 5;
+    let series = ["0", "auto", STRICT].map(|replicas| {
+        (replicas, tokio::spawn(async move { Series::new(replicas).await?.run(rounds).await }))
+    });
+    for (replicas, tally) in series {
+        let tally = tally.await??;
         for (label, count) in [
             ("primaries killed", tally.killed),
             ("grants with distinct tokens", tally.tokens as u32),
@@ -61,12 +68,12 @@ pub(crate) async fn run(options: Options) -> Result<Outcome> {
         ] {
             outcome.report(format!("replicas = {replicas}: {label}"), count);
         }
-        outcome.check(replicas == 0 || tally.overlaps == 0, || {
+        outcome.check(replicas != STRICT || tally.overlaps == 0, || {
             format!("{} overlaps although the replica had acknowledged", tally.overlaps)
         });
         // Without a loss there were no faults, and the figures above would mean nothing.
         let expected = options.rounds;
-        let forgotten = if replicas == 0 { tally.lost } else { tally.rejected };
+        let forgotten = if replicas == STRICT { tally.rejected } else { tally.lost };
         outcome.check(forgotten >= expected, || {
             format!("only {forgotten} of {expected} failovers lost anything")
         });
@@ -101,13 +108,13 @@ struct Series {
     primary: RedisServer,
     /// The address that clients use.
     address: Proxy,
-    replicas: u32,
+    replicas: &'static str,
     holder: Lock,
     other: Lock,
 }
 
 impl Series {
-    async fn new(replicas: u32) -> Result<Self> {
+    async fn new(replicas: &'static str) -> Result<Self> {
         let primary = RedisServer::start();
         let address = Proxy::to(primary.port());
         let url = format!("{}?fl.replicas={replicas}", address.redis_url());
@@ -167,7 +174,10 @@ impl Series {
                 Some(lease) => holder_at(&self.primary).await?.contains(&lease.owner()),
                 None => false,
             };
-            if held.is_some() && !kept && (timing == AcquireTiming::Before || self.replicas > 0) {
+            if held.is_some()
+                && !kept
+                && (timing == AcquireTiming::Before || self.replicas == STRICT)
+            {
                 tally
                     .violations
                     .push(format!("round {round}: a grant that the replica had is gone"));
