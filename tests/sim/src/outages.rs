@@ -142,7 +142,9 @@ pub(crate) async fn inject(world: &Rc<World>) -> Outage {
                     network::with_link(*client, primary, |link| link.set_lag(lag));
                 }
             };
-            let slowest = SLOW_REPLY - plan.round_trip;
+            // With `replicas=auto`, a grant needs two replies in that time.
+            let replies = if plan.has_auto_replicas && !plan.waits_for_replica { 2 } else { 1 };
+            let slowest = SLOW_REPLY / replies - plan.round_trip;
             set_lag(pick(&[slowest, slowest - up_to(slowest / 2)]));
             sleep_until(end).await;
             set_lag(Duration::ZERO);
