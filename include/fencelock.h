@@ -557,10 +557,12 @@ void fencelock_lock_options_set_limit(fencelock_lock_options *options, uint32_t 
 void fencelock_lock_options_set_shared(fencelock_lock_options *options, bool shared);
 
 /**
- * Sets whether waiters get the lock in order across clients. With false, a release passes the lock
- * to this client's next waiter without a request, for up to 16 callers or 100 ms.
+ * Sets whether waiters get the lock in FIFO order across clients. By default, clients take turns,
+ * which is faster under contention: a release passes the lock to this client's next waiter, for up
+ * to 16 callers or 100 ms, so no waiter starves.
  *
- * @param fair Default true. False only for an exclusive lock with renewals and without min_hold.
+ * @param fair Default false. Readers, semaphores, and locks with min_hold or without renewals are
+ * always fair, as are all locks on file: and memory:.
  */
 void fencelock_lock_options_set_fair(fencelock_lock_options *options, bool fair);
 

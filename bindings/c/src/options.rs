@@ -453,10 +453,12 @@ pub extern "C" fn fencelock_lock_options_set_shared(
     set(options, |o: LockOptions| Ok(if shared { o.shared() } else { o }));
 }
 
-/// Sets whether waiters get the lock in order across clients. With false, a release passes the lock
-/// to this client's next waiter without a request, for up to 16 callers or 100 ms.
+/// Sets whether waiters get the lock in FIFO order across clients. By default, clients take turns,
+/// which is faster under contention: a release passes the lock to this client's next waiter, for up
+/// to 16 callers or 100 ms, so no waiter starves.
 ///
-/// @param fair Default true. False only for an exclusive lock with renewals and without min_hold.
+/// @param fair Default false. Readers, semaphores, and locks with min_hold or without renewals are
+/// always fair, as are all locks on file: and memory:.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_lock_options_set_fair(
     options: *mut fencelock_lock_options,

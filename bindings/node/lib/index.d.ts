@@ -97,8 +97,10 @@ export interface LockOptions {
   /** `true` = a reader. Any number of readers share the name, and exclusive locks exclude them. */
   shared?: boolean
   /**
-   * `false` = a release passes the lock to this client's next waiter without a request, for up to
-   * 16 callers or 100 ms. Not with `shared`, a `limit`, `minHold` or `renew: false`.
+   * `true` = waiters get the lock in FIFO order across clients. By default, clients take turns,
+   * which is faster under contention: a release passes the lock to this client's next waiter, for
+   * up to 16 callers or 100 ms, so no waiter starves. Readers, semaphores, and locks with `minHold`
+   * or without renewals are always fair, as are all locks on `file:` and `memory:`.
    */
   fair?: boolean
   /** A short text that `inspect` shows; default: host, process id, language. */

@@ -35,8 +35,8 @@ pub struct LockOptions {
     /// The timeout of an acquire that has none of its own, in seconds; forever by default.
     #[uniffi(default = None)]
     pub timeout: Option<f64>,
-    /// False lets a release pass the lock to this client's next waiter without a request.
-    #[uniffi(default = true)]
+    /// True serves waiters in FIFO order across clients. By default, clients take turns.
+    #[uniffi(default = false)]
     pub fair: bool,
 }
 

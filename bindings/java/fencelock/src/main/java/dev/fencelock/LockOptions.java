@@ -9,7 +9,7 @@ import java.util.Objects;
  */
 public final class LockOptions {
     private static final LockOptions DEFAULTS =
-            new LockOptions(null, null, true, null, null, null, false, true, null, null);
+            new LockOptions(null, null, true, null, null, null, false, false, null, null);
 
     final Duration timeout;
     final Duration ttl;
@@ -138,11 +138,14 @@ public final class LockOptions {
     }
 
     /**
-     * Sets whether waiters get the lock in order across clients, as by default. With false, a
-     * release passes the lock to this client's next waiter without a request, for up to 16 callers
-     * or 100 ms. Each caller gets its own token.
+     * Sets whether waiters get the lock in FIFO order across clients. By default, clients take
+     * turns, which is faster under contention: a release passes the lock to this client's next
+     * waiter, for up to 16 callers or 100 ms, so no waiter starves.
      *
-     * @param fair false only for an exclusive lock with renewals and without {@link #minHold}
+     * <p>Readers, semaphores, and locks with {@link #minHold} or without renewals are always fair,
+     * as are all locks on {@code file:} and {@code memory:}.
+     *
+     * @param fair true for FIFO order; the default is false
      * @return these options with this order
      */
     public LockOptions fair(boolean fair) {

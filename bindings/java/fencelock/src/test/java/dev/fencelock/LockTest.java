@@ -57,6 +57,22 @@ class LockTest extends TwoClients {
         assertThrows(IllegalMonitorStateException.class, lock::unlock);
     }
 
+    /** The leases of a turn share an owner id. A busy machine can miss a turn, so the test retries. */
+    @Test
+    void g5ALockTakesTurnsByDefault() throws Exception {
+        NamedLock lock = open("redis");
+        Support.awaitTrue(() -> {
+            RustLock first = lock.acquireAsync().get();
+            String owner = first.owner();
+            CompletableFuture<RustLock> waiter = lock.acquireAsync();
+            Support.awaitQueued(client, "a", 1);
+            first.close();
+            try (RustLock second = waiter.get()) {
+                return second.owner().equals(owner);
+            }
+        });
+    }
+
     @Test
     void lockThrowsAfterTheTimeoutOfTheLock() throws Exception {
         open("memory").lock();

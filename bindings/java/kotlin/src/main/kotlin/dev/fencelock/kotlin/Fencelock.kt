@@ -40,8 +40,10 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
      *   first slash
      * @param timeout how long [Lock.acquire] and [Lock.withLock] wait, unless the call has its own
      *   timeout. 0 to 10 years; zero makes one attempt; null = forever
-     * @param fair false lets a release pass the lock to this client's next waiter without a request,
-     *   for up to 16 callers or 100 ms. Not with `shared`, a `limit`, `minHold` or `renew = false`
+     * @param fair true serves waiters in FIFO order across clients. By default, clients take turns,
+     *   which is faster under contention: a release passes the lock to this client's next waiter,
+     *   for up to 16 callers or 100 ms, so no waiter starves. Readers, semaphores, and locks with
+     *   `minHold` or without renewals are always fair, as are all locks on `file:` and `memory:`
      * @throws InvalidArgumentException if a name or an option is not allowed
      */
     public fun lock(
@@ -55,7 +57,7 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
         metadata: String? = null,
         group: String? = null,
         timeout: Duration? = null,
-        fair: Boolean = true,
+        fair: Boolean = false,
     ): Lock = lockAll(listOf(name), ttl, renew, maxHold, minHold, limit, shared, metadata, group, timeout, fair)
 
     /**
@@ -77,7 +79,7 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
         metadata: String? = null,
         group: String? = null,
         timeout: Duration? = null,
-        fair: Boolean = true,
+        fair: Boolean = false,
     ): Lock {
         val options = LockOptions(
             ttl?.seconds(),

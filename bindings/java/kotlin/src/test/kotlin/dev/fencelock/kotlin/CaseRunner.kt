@@ -197,7 +197,7 @@ internal class CaseRunner(backend: String, directory: Path, scope: CoroutineScop
             maxHold = step["max_hold_ms"]?.let(::time),
             minHold = step["min_hold_ms"]?.let(::time),
             limit = step["limit"]?.asInt(),
-            fair = step["fair"]?.asBoolean() ?: true,
+            fair = step["fair"]?.asBoolean() ?: false,
             shared = step["shared"]?.asBoolean() ?: false,
             metadata = step["metadata"]?.let(JsonNode::asText),
             timeout = step.limit,
