@@ -183,7 +183,15 @@ def sale(rig: Rig, rounds: int) -> Rows:
 
 def lone(rig: Rig, rounds: int) -> Rows:
     seconds = rounds * 2 / 3
-    yield ["Lock", "Critical section", "Crowd", "Lone calls", "Median ahead", "Most ahead", "Longest wait"]
+    yield [
+        "Lock",
+        "Critical section",
+        "Crowd",
+        "Lone calls",
+        "Median ahead",
+        "Most ahead",
+        "Longest wait",
+    ]
     for server in PEERS:
         many, one = rig.workers(2, "callers.py", rig.link(server))
         # The first wait of a client opens more connections.

@@ -136,7 +136,7 @@ def test_g5_fair_waiters_are_served_in_order(client: Client, other: Client, name
 
 def test_g5_a_crowd_waits_in_its_client_in_order(client: Client, other: Client, name: str) -> None:
     def work() -> int:
-        with client.lock(name) as lease:
+        with client.lock(name, fair=True) as lease:
             return lease.token
 
     with ThreadPoolExecutor(20) as pool:

@@ -33,7 +33,8 @@ pub(crate) async fn run(Options { backend, waiters, seconds }: Options) -> Resul
     let lease = holder.lock_with("idle", LockOptions::new().ttl(TTL))?.acquire().await?;
     let mut tasks = tokio::task::JoinSet::new();
     for _ in 0..waiters {
-        let lock = client.lock_with("idle", LockOptions::new().ttl(TTL))?;
+        // A fair lock writes the most, because it queues two waiters on the server instead of one.
+        let lock = client.lock_with("idle", LockOptions::new().ttl(TTL).fair(true))?;
         tasks.spawn(async move { lock.acquire().await });
     }
     wait_for_queue_length(&client, "idle", waiters).await?;
