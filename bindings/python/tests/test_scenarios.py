@@ -123,7 +123,7 @@ class Sale:
         acquire = self.lock.acquire
 
         def overtaken(**options: Any) -> fencelock.Lease:
-            vars(self.lock).clear()
+            del vars(self.lock)["acquire"], vars(self.lock)["acquire_async"]
             lease: fencelock.Lease = acquire(**options)
             self.end_the_lock()
             self.b_buys()
@@ -134,7 +134,7 @@ class Sale:
 
         vars(self.lock).update(acquire=overtaken, acquire_async=overtaken_async)
         await a.buy(self.lock)
-        assert not vars(self.lock), "A was not overtaken"
+        assert "acquire" not in vars(self.lock), "A was not overtaken"
 
     async def paused_after_the_read(self, a: Shop) -> None:
         async with a.transaction(self.lock) as handle:
