@@ -65,6 +65,10 @@ pub(crate) async fn spawn_waiter(client: &Client, lock: &Lock) -> tokio::task::J
     // Compare owners, because the length can stay the same if another waiter expires meanwhile.
     let queue = async || client.inspect(lock.name()).await.unwrap().queue;
     let before: Vec<_> = queue().await.into_iter().map(|waiter| waiter.owner).collect();
+    if before.is_empty() && client.stats().iter().any(|group| group.held > 0) {
+        // During the client's own turn, the waiter would get the lock without the backend.
+        tokio::time::sleep(ms(100)).await;
+    }
     let waiter = lock.clone();
     let task = tokio::spawn(async move { waiter.acquire().await.expect("a grant") });
     wait_until("a queue entry", || async {
