@@ -193,7 +193,10 @@ async fn late_confirmation(world: &Rc<World>) {
         let first = lock.acquire().await.expect("the lock is free");
         let mut next = Box::pin(lock.acquire());
         assert!(next.as_mut().now_or_never().is_none());
-        let (end, is_cut) = (now() + up_to(pick(&[world.plan.round_trip, ttl / 4])), chance(0.5));
+        let (end, is_cut) = (
+            now() + up_to(pick(&[world.plan.round_trip, ttl.min(outages::RETRY_LIMIT) / 4])),
+            chance(0.5),
+        );
         for server in 0..world.plan.servers {
             network::with_link(Process::current(), server, |link| match is_cut {
                 true => link.cut_until(end),

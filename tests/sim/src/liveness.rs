@@ -72,6 +72,7 @@ impl Phase<'_> {
     fn check_full_ttl(&self, call: &Call) {
         // The first of several names may be due for a renewal.
         let due = call.ttl.mul_f64(if call.names.len() == 1 { 0.98 } else { 0.65 });
+        let due = call.max_hold.map_or(due, |max_hold| due.min(max_hold));
         let Call { id, ttl, granted_for, .. } = *call;
         // A try's deadline counts from its start (G2), even if a split vote took several rounds.
         let rounds = (call.returned - call.began) * (call.kind == CallKind::Try).into();

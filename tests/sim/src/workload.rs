@@ -237,7 +237,7 @@ fn new_call(world: &World, client: &Client, work: Work) -> (usize, Lock) {
     let ttl = plan.ttl * pick(&[1, 1, 2]);
     let min_hold = if plan.uses(Feature::MinHold, 0.5) { up_to(ttl / 2) } else { Duration::ZERO };
     let expiring = if work.has_outages { 0.0 } else { 0.5 };
-    let max_hold = plan.uses(Feature::MaxHold, expiring).then(|| ttl * 9 / 8 + up_to(ttl));
+    let max_hold = plan.uses(Feature::MaxHold, expiring).then(|| ttl / 4 + up_to(ttl * 2));
     let has_watchdog = !plan.uses(Feature::NoWatchdog, expiring);
     let longest_wait = if work.has_outages && chance(0.7) { RETRY_LIMIT * 4 } else { plan.ttl * 2 };
     let timeout = plan.uses(Feature::Timeout, 0.5).then(|| plan.prompt() + up_to(longest_wait));

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use fencelock::{Client, Lease, Lock, LockOptions};
 
-use crate::common::{expect_soon, lock, ms, wait_until};
+use crate::common::{expect_soon, fair_lock, lock, ms, wait_until};
 
 mod doctor;
 mod failover;

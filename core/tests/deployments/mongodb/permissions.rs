@@ -40,7 +40,7 @@ fn user_with(set: &MongoReplicaSet, name: &str, actions: &[&str]) -> String {
 /// Uses all functions of a lock. Returns the time that a handover took.
 async fn use_all_operations(url: &str) -> Duration {
     let client = Client::connect(url).await.unwrap();
-    let lock = lock(&client, "a", ms(30_000));
+    let lock = fair_lock(&client, "a");
     let lease = lock.acquire().await.unwrap();
     lease.renew().await.unwrap();
     let waiting = spawn_waiter(&client, &lock).await;

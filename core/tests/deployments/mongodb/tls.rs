@@ -34,7 +34,7 @@ async fn locks_work_over_tls_with_a_private_ca_and_a_client_certificate() {
         )
     };
     let client = Client::connect(&url(&authority, &authority, "127.0.0.1")).await.unwrap();
-    let lock = lock(&client, "a", ms(30_000));
+    let lock = fair_lock(&client, "a");
     let lease = lock.acquire().await.unwrap();
     let waiting = spawn_waiter(&client, &lock).await;
     lease.release().await.unwrap();
