@@ -150,6 +150,17 @@ def test_g10_a_rejected_setting_names_its_fix(
         assert translate(server, {fix: "file"})[1][fix] == "file"
 
 
+def test_an_empty_option_keeps_the_clients_login(library: Any) -> None:
+    login = {"username": "shop", "password": PASSWORD}
+    _, options = translate(library.Redis(**login), {"username": "", "password": "", "prefix": ""})
+    assert options == login | {"prefix": ""}
+
+
+def test_g10_a_bare_pool_names_its_fix(library: Any) -> None:
+    with pytest.raises(TypeError, match="connection_pool=pool"):
+        fencelock.connect(library.ConnectionPool(), lazy=True)
+
+
 def test_g10_a_fake_never_leads_to_a_real_server() -> None:
     with pytest.raises(InvalidArgument, match="memory:"):
         fencelock.connect(fakeredis.FakeRedis(), lazy=True)

@@ -18,6 +18,9 @@ _CALLBACKS = {"address_remap", "redis_connect_func", "valkey_connect_func"}
 def translate(client: Any, options: dict[str, Any]) -> tuple[str, dict[str, Any]]:
     """Returns the URL and the options for the client's servers. The given options win. No I/O."""
     given = {name: value for name, value in options.items() if value is not None}
+    for name in "username", "password":
+        if given.get(name) == "":  # counts as not set, as it does next to a URL
+            del given[name]
     settings, pool = _settings(client), getattr(client, "connection_pool", None)
     scheme, query, files = tls = _tls(settings, given)
     copied = files | _login(settings, given, "username", "password", "password_file")
@@ -47,7 +50,8 @@ def _settings(client: Any) -> dict[str, Any]:
     if not isinstance(found, dict):
         raise TypeError(
             f"url must be a str, or a client of redis-py or valkey-py, not {type(client).__name__}"
-            '. Pass `str(url)`, `sentinel.master_for(name)`, or "memory:" in a test'
+            ". Pass `str(url)`, `Redis(connection_pool=pool)`, `sentinel.master_for(name)`, "
+            'or "memory:" in a test'
         )
     settings = dict(found)
     if kind := getattr(pool, "connection_class", None) or settings.get("connection_class"):
