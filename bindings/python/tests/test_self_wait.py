@@ -2,17 +2,18 @@
 
 import asyncio
 import contextvars
+import sqlite3
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, asynccontextmanager, closing
 from typing import Annotated, Any
 from unittest.mock import MagicMock
 
 import pytest
 
 import fencelock
-from fencelock import Client, InvalidArgument, Lease, LockTimeout
+from fencelock import Client, InvalidArgument, Lease, LockTimeout, _native
 from support import HANG_TIMEOUT, wait_until
 
 BLOCKS: dict[str, Callable[[Client], AbstractContextManager[Any]]] = {
@@ -53,12 +54,39 @@ def test_readers_and_permits_nest_until_no_room_is_left(client: Client) -> None:
 def test_a_limited_wait_times_out(client: Client) -> None:
     async def main() -> None:
         async with client.lock("a"):
-            with pytest.raises(TimeoutError):
+            with pytest.raises(asyncio.TimeoutError):
                 await asyncio.wait_for(client.lock("a").acquire_async(), 0.01)
 
     asyncio.run(main())
     with client.lock("a"), pytest.raises(LockTimeout):
         client.lock("a").acquire(timeout=0.01)
+
+
+def test_g10_an_async_callback_of_the_commit_never_waits_for_itself(client: Client) -> None:
+    lock, jobs = client.lock("a"), []
+
+    class Adapter:
+        dialect = "sqlite"
+
+        @asynccontextmanager
+        async def transaction(self) -> AsyncIterator[sqlite3.Connection]:
+            with closing(sqlite3.connect(":memory:")) as connection, connection:
+                connection.execute(_native.fence_table("sqlite"))
+                yield connection
+            with pytest.raises(InvalidArgument, match="for itself"):
+                await lock.acquire_async()
+            jobs.append(asyncio.create_task(lock.acquire_async()))  # another task may wait
+            await asyncio.sleep(0)
+
+        async def execute(self, transaction: Any, sql: str, values: Sequence[str]) -> Any:
+            return transaction.execute(sql, values).fetchone()
+
+    async def main() -> None:
+        async with lock.transaction(Adapter()):
+            pass
+        await (await jobs[0]).release_async()
+
+    asyncio.run(asyncio.wait_for(main(), HANG_TIMEOUT))
 
 
 def test_the_same_name_on_another_backend_is_another_lock(client: Client) -> None:

@@ -15,11 +15,11 @@ _blocks: ContextVar[tuple["EnclosingBlock", ...]] = ContextVar("fencelock_enclos
 class EnclosingBlock:
     """A block of the current task or thread. It counts until it is closed or its lease ends."""
 
-    __slots__ = ("_lease", "is_closed", "names", "owner")
+    __slots__ = ("_lease", "is_closed", "is_committing", "names", "owner")
 
     def __init__(self, lease: Any) -> None:
         self._lease = weakref.ref(lease)
-        self.is_closed = False
+        self.is_closed = self.is_committing = False
         self.names = lease.tokens
         self.owner = weakref.ref(current_owner())
 
@@ -35,13 +35,18 @@ def enter_block(lease: Any) -> EnclosingBlock:
     return block
 
 
-def check_no_self_wait(owner: object, client: object, names: list[str], limit: float) -> None:
-    """Raises InvalidArgument if the owner's enclosing blocks leave no room for another holder."""
+def check_no_self_wait(client: object, names: list[str], limit: float, *, is_async: bool) -> None:
+    """Raises InvalidArgument if the caller's enclosing blocks leave no room for another holder.
+
+    An ``asyncio.timeout`` may limit an asynchronous wait, so such a wait is only rejected in a
+    callback of a commit, where the caller expects the lock to be free.
+    """
     for name in names:
         limits = {
             lease._native: lease._limit
             for block in _blocks.get()
-            if name in block.names and block.owner() is owner
+            if name in block.names and block.owner() is current_owner()
+            if block.is_committing or not is_async
             if (lease := block.held_lease()) and lease._client is client
         }
         if limits and len(limits) >= min(limit, *limits.values()):

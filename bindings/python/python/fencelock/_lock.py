@@ -119,7 +119,7 @@ class Lock(Transactional):
         call = self._acquire_call(timeout)
         seconds = self._native.timeout if timeout is LOCK_TIMEOUT else timeout
         if seconds is None:
-            check_no_self_wait(owner, self._client, self._native.names, self._limit)
+            check_no_self_wait(self._client, self._native.names, self._limit, is_async=False)
         if seconds == 0 or not used_by_running_loop(self._name):
             return wait_for_lease(call, functools.partial(self._wrap, owner))
         if lease := self.try_acquire():
@@ -153,9 +153,11 @@ class Lock(Transactional):
         return self._acquire_async(current_owner(), timeout)
 
     async def _acquire_async(self, owner: object, timeout: Timeout) -> Lease:
-        # Enclosing blocks aren't checked, because `asyncio.timeout` may limit this wait.
-        hold = self._reenter(owner)
-        return hold or self._wrap(owner, await run(self._acquire_call(timeout), self._name))
+        if hold := self._reenter(owner):
+            return hold
+        if (self._native.timeout if timeout is LOCK_TIMEOUT else timeout) is None:
+            check_no_self_wait(self._client, self._native.names, self._limit, is_async=True)
+        return self._wrap(owner, await run(self._acquire_call(timeout), self._name))
 
     def _check_timeout(self, blocking: object, timeout: Timeout) -> Timeout:
         """Returns the timeout of an acquire, after a check that it agrees with ``blocking``."""

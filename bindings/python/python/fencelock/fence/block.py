@@ -365,6 +365,8 @@ class Block:
         await self.verify()
         if self.options.commit and not self.is_nested:
             shared.is_committing = True
+            for enclosing in shared.enclosing:
+                enclosing.is_committing = True
             shared.unpin()  # a callback of the commit may pass the lease to a job
             await self.target.commit()
         self._is_settled = True
