@@ -53,6 +53,7 @@ async fn a_unix_url_of_redis_py_has_a_password_and_a_database() {
     let client = Client::connect(&url).await.unwrap();
     let lease = client.lock("a").unwrap().acquire().await.unwrap();
     let tcp_url = format!("redis://{}/3", server.host());
+    assert_eq!(Client::connect(&tcp_url).await.unwrap_err().kind().code(), "AUTH_FAILED");
     let other =
         Client::connect_with(&tcp_url, ClientOptions::new().password("p@ss")).await.unwrap();
     assert_eq!(other.inspect("a").await.unwrap().owner, Some(lease.owner()));

@@ -358,6 +358,10 @@ fn error_code(error: &RedisError) -> &str {
     if mentions_missing_command(&describe_error(error)) {
         return "UNKNOWN";
     }
+    // The driver drops the code if SELECT is the first command that lacks a password.
+    if describe_error(error).contains("Authentication required") {
+        return "NOAUTH";
+    }
     let code = error.code().unwrap_or("");
     if code != "ERR" {
         return code;
