@@ -12,6 +12,7 @@ use super::lease_set::LeaseSet;
 use super::registry::RenewPolicy;
 use super::release::{WITHDRAWAL_TIMEOUT, release, release_in_background};
 use super::retry::Retry;
+use crate::diagnostics::describe::HumanDuration;
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::LockOptions;
 use crate::protocol::messages::{ReleaseReply, RenewReply};
@@ -142,7 +143,13 @@ impl LeaseGuard {
     }
 
     pub(crate) fn lost_error(&self) -> Error {
-        Error::lost(&self.leases.find_lost().unwrap_or(self.leases.first()).waiter.name)
+        let held = self.leases.find_lost().unwrap_or(self.leases.first());
+        let Some(max_hold) = held.reached_max_hold() else { return Error::lost(&held.waiter.name) };
+        let message = format!(
+            "the lease is lost because it reached its max_hold of {}; others may hold the lock now, so stop what it protects",
+            HumanDuration(max_hold)
+        );
+        Error::new(ErrorKind::Lost, message).for_lock(&held.waiter.name)
     }
 
     fn error(&self, kind: ErrorKind, message: &str) -> Error {

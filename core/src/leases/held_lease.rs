@@ -219,6 +219,12 @@ impl HeldLease {
         self.deadline() < self.max_hold_expiry
     }
 
+    /// Returns `max_hold` if that limit has ended the lease.
+    pub(super) fn reached_max_hold(&self) -> Option<Duration> {
+        let is_over = !self.can_extend() && self.max_hold_expiry <= Instant::now();
+        self.max_hold.filter(|_| is_over && !self.is_revoked())
+    }
+
     /// Returns the request that makes the lease last for `ttl` from now. It never shortens the
     /// lease.
     pub(crate) fn renewal_request(&self, ttl: Duration, now: Instant) -> Renewal {

@@ -71,7 +71,9 @@ pub(super) async fn run(
 
 pub(super) fn log_loss(held: &HeldLease) {
     if !held.is_loss_expected() {
-        tracing::warn!(lock = %held.waiter.name, token = held.fencing_token.get(), "lease lost");
+        let (token, cause) =
+            (held.fencing_token.get(), held.reached_max_hold().map(|_| "max_hold"));
+        tracing::warn!(lock = %held.waiter.name, token, cause, "lease lost");
     }
 }
 

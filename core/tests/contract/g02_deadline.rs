@@ -92,6 +92,7 @@ async fn g2_max_hold_ends_a_lease_and_frees_the_lock_slow(fixture: Fixture) {
     let next = expect_soon("the lock after max_hold", waiting.acquire()).await.unwrap();
     assert!(start.elapsed() >= ms(3_970), "{:?}", start.elapsed());
     assert!(lease.is_lost());
+    assert!(lease.check().unwrap_err().to_string().contains("reached its max_hold of 4"));
     next.release().await.unwrap();
 }
 
