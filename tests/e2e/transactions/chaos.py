@@ -63,7 +63,7 @@ ROWS = [
 ]
 HOT_ROWS = [
     Row(
-        "`lock.transaction` with `fair=False`, in Python and Java",
+        "`lock.transaction` with turns, in Python and Java",
         ("turns in threads",),
         ("python", "java"),
         is_safe=True,
@@ -77,7 +77,7 @@ HOT_ROWS = [
     Row("group commit in Python", ("group commit in threads",), is_safe=True),
     Row("group commit in Spring", ("spring group commit in threads",), ("java",), is_safe=True),
     Row(
-        "`fair=False` and group commit without the fence",
+        "turns and group commit without the fence",
         ("plain turns in threads", "plain group commit in threads"),
         is_control=True,
     ),
