@@ -190,15 +190,8 @@ class MigrationPagesTest {
         /** Asserts that both callers of a race succeed with the same result. */
         void assertBothGet(Object expected, App paused, App next, Runnable expire) {
             List<Object> results = new CopyOnWriteArrayList<>();
-            Race race = Race.run(paused, () -> false, into(results, paused), after(expire, into(results, next)));
+            Race race = Race.run(expire, () -> false, into(results, paused), into(results, next));
             assertEquals(Arrays.asList(expected, expected), results, race.toString());
-        }
-
-        Executable after(Runnable first, Executable second) {
-            return () -> {
-                first.run();
-                second.execute();
-            };
         }
     }
 
@@ -469,8 +462,8 @@ class MigrationPagesTest {
         @Test
         void withNamedLockThePausedThreadFailsAfterItsWrite() {
             List<Object> results = new CopyOnWriteArrayList<>();
-            Executable twoOrders = after(this::expire, () -> Collections.addAll(results, serve(new2), serve(new2)));
-            Race race = Race.run(new1, () -> false, into(results, new1), twoOrders);
+            Executable twoOrders = () -> Collections.addAll(results, serve(new2), serve(new2));
+            Race race = Race.run(this::expire, () -> false, into(results, new1), twoOrders);
             assertInstanceOf(LockLostException.class, race.a);
             assertEquals(Arrays.asList("ORDER-1", "ORDER-2"), results, race.toString());
             assertEquals(1, database.number("SELECT number FROM last_order"));
@@ -485,7 +478,7 @@ class MigrationPagesTest {
             App paused = fenced.start(app());
             App next = fenced.start(app());
             List<Object> results = new CopyOnWriteArrayList<>();
-            Race race = Race.run(paused, database, into(results, paused), after(this::expire, into(results, next)));
+            Race race = Race.run(this::expire, database::hasWaiter, into(results, paused), into(results, next));
             assertEquals(new HashSet<>(Arrays.asList("ORDER-1", "ORDER-2")), new HashSet<>(results), race.toString());
         }
     }

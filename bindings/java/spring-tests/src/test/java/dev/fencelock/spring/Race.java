@@ -57,6 +57,11 @@ final class Race {
 
     /** Runs a race on any database. If A fails before its pause, B runs after A. */
     static Race run(App app, BooleanSupplier isBlocked, Executable a, Executable b) {
+        return run(() -> app.other().forceRelease(NAME), isBlocked, a, b);
+    }
+
+    /** Runs a race for any lock, which {@code expire} ends during A's pause. */
+    static Race run(Runnable expire, BooleanSupplier isBlocked, Executable a, Executable b) {
         CompletableFuture<Void> paused = new CompletableFuture<>();
         CompletableFuture<Void> resumed = new CompletableFuture<>();
         AT_PAUSE.set(() -> {
@@ -67,7 +72,7 @@ final class Race {
             CompletableFuture<Throwable> first = spawn(a);
             await("A's pause", () -> paused.isDone() || first.getNow(null) != null);
             AT_PAUSE.set(null);
-            app.other().forceRelease(NAME);
+            expire.run();
             CompletableFuture<Throwable> second = spawn(b);
             await("B's end or wait", () -> second.isDone() || isBlocked.getAsBoolean());
             resumed.complete(null);
