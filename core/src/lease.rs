@@ -70,7 +70,7 @@ impl Lease {
     }
 
     /// Returns the owner id, 32 hexadecimal digits. [`inspect`](crate::Client::inspect) shows the
-    /// same id.
+    /// same id. The leases of one [turn](crate::LockOptions::fair) share it.
     pub fn owner(&self) -> String {
         self.0.leases.first().waiter.owner.to_string()
     }

@@ -172,7 +172,8 @@ impl Confirmations {
 async fn send_renewal(client: &ClientInner, held: &HeldLease) -> Result<RenewReply> {
     let no_result = || Error::new(ErrorKind::Internal, "a renewal has no result");
     let send = || {
-        let renewal = Renewal::new(held.waiter.clone(), held.token);
+        let renewal =
+            Renewal { is_confirmation: true, ..Renewal::new(held.waiter.clone(), held.token) };
         client.backend.renew(vec![renewal]).map(|results| results?.pop().ok_or_else(no_result)?)
     };
     let reply = Retry::for_release(held, &client.settings).run(send).await;

@@ -103,12 +103,14 @@ pub(crate) struct Renewal {
     pub(crate) token: Token,
     /// The new ttl, counted from now. The backend keeps the current expiry if that is later.
     pub(crate) ttl: Duration,
+    /// True if the client only asks whether the grant exists, and won't move its deadline.
+    pub(crate) is_confirmation: bool,
 }
 
 impl Renewal {
     /// Creates a renewal with the lease's original ttl.
     pub(crate) fn new(waiter: Arc<LockRequest>, token: Token) -> Self {
-        Renewal { ttl: waiter.ttl, waiter, token }
+        Renewal { ttl: waiter.ttl, waiter, token, is_confirmation: false }
     }
 }
 

@@ -72,7 +72,7 @@ impl MongoDbInner {
 
 /// Returns the update for one lease. It changes nothing if the lease has ended.
 fn build_renew_statement(lease: &Renewal) -> RawDocumentBuf {
-    let Renewal { waiter, token, ttl } = lease;
+    let Renewal { waiter, token, ttl, .. } = lease;
     rawdoc! { "q": lease_filter(waiter, *token), "u": renew_pipeline(waiter.owner, *ttl) }
 }
 

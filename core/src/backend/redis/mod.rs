@@ -352,7 +352,7 @@ impl RedisInner {
 
     async fn renew(&self, leases: &[Renewal]) -> Vec<Result<RenewReply>> {
         let mut batch = self.new_batch(leases.len());
-        for Renewal { waiter, token, ttl } in leases {
+        for Renewal { waiter, token, ttl, .. } in leases {
             self.observe_token(token.get());
             let keys = self.prefix.keys(&waiter.name);
             let is_exclusive = waiter.limit == 1;
@@ -369,7 +369,9 @@ impl RedisInner {
         // A fixed number of replicas must have the renewal too, or a new primary would end the lease
         // early. `auto` accepts that risk, so that a frozen replica costs no held lease.
         let shortest = leases.iter().map(|lease| lease.waiter.ttl).min().unwrap_or_default();
-        let replica_wait = self.replica_wait(shortest).filter(|_| self.replicas != Replicas::Auto);
+        let must_wait =
+            self.replicas != Replicas::Auto && leases.iter().any(|it| !it.is_confirmation);
+        let replica_wait = self.replica_wait(shortest).filter(|_| must_wait);
         let replies = self.run_all(&scripts::RENEW, &batch, replica_wait).await;
         let renewed = |reply: Result<Value, RequestError>| match reply {
             Ok(value) => replies::parse_renew_reply(&value)

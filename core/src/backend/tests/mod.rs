@@ -285,7 +285,9 @@ impl Run<'_> {
         let backend = self.log(&waiter, format!("renew for {ttl:?}"));
         let lock = &mut self.locks[waiter.lock];
         let expected = lock.record.renew(owner, ttl, &self.context) != RenewReply::Lost;
-        let renewal = Renewal { waiter: waiter.request, token: lock.tokens[&token], ttl };
+        let is_confirmation = self.calls.len().is_multiple_of(2);
+        let renewal =
+            Renewal { waiter: waiter.request, token: lock.tokens[&token], ttl, is_confirmation };
         let reply = backend.renew(vec![renewal]).await.and_then(|mut replies| replies.remove(0));
         compare(&[expected], reply.map(|reply| reply != RenewReply::Lost))
     }

@@ -31,7 +31,7 @@ async fn a_repeated_transfer_has_no_further_effect(backend: &dyn Backend) {
     let (old, new) = (request("repeated"), request("repeated"));
     let lease = acquire(backend, &old).await;
     let first = token(backend.transfer(lease, &new).await);
-    let renewal = Renewal { waiter: new.clone(), token: first, ttl: LONG_TTL * 2 };
+    let renewal = Renewal { ttl: LONG_TTL * 2, ..Renewal::new(new.clone(), first) };
     backend.renew(vec![renewal]).await.unwrap();
     assert_eq!(token(backend.transfer(lease, &new).await), first);
     assert!(backend.inspect(&new.name).await.unwrap().holders[0].ttl_left > Some(LONG_TTL));

@@ -176,6 +176,15 @@ impl Heartbeat {
         }
     }
 
+    /// Checks one node through the leader. A heartbeat would check every lock of the session.
+    pub(super) async fn check_held_node(&self, node: &Arc<LockNode>) -> Result<(), RequestError> {
+        let check = async {
+            self.session.wait_until_connected().await?;
+            self.check_held_nodes(std::slice::from_ref(node)).await
+        };
+        self.stop_token.run_until_cancelled(check).await.unwrap_or(Err(RequestError::SessionEnded))
+    }
+
     /// Registers a newly created node, so that heartbeats check it.
     pub(super) fn register_node(&self, node: &Arc<LockNode>) {
         lock_mutex(&self.nodes).insert(node.owner(), node.clone());

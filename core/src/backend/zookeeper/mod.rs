@@ -151,7 +151,7 @@ impl Backend for ZooKeeper {
     fn renew(&self, leases: Vec<Renewal>) -> ReplyFuture<Vec<Result<RenewReply>>> {
         let inner = self.inner.clone();
         Box::pin(async move {
-            let renewals = leases.iter().map(|lease| inner.renew(lease.waiter.owner));
+            let renewals = leases.iter().map(|lease| inner.renew(lease));
             Ok(futures_util::future::join_all(renewals).await)
         })
     }
@@ -292,13 +292,18 @@ impl ZooKeeperInner {
     }
 
     /// Renews a lease with an immediate heartbeat, and returns the new deadline.
-    async fn renew(&self, owner: OwnerId) -> Result<RenewReply> {
-        let node = self.nodes().get(&owner).cloned();
+    async fn renew(&self, lease: &Renewal) -> Result<RenewReply> {
+        let node = self.nodes().get(&lease.waiter.owner).cloned();
         let Some((node, heartbeat)) = node.and_then(|node| Some((node.clone(), node.heartbeat()?)))
         else {
             return Ok(RenewReply::Lost);
         };
-        match heartbeat.force_heartbeat().await {
+        let checked = if lease.is_confirmation {
+            heartbeat.check_held_node(&node).await
+        } else {
+            heartbeat.force_heartbeat().await
+        };
+        match checked {
             Ok(()) if node.is_granted() && !node.is_releasing() => {
                 Ok(RenewReply::Renewed(Validity::Until(heartbeat.deadline())))
             }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use fencelock::{Client, ClientOptions, LockState};
 use fencelock_testkit::redis::RedisPair;
 
-use crate::common::{expect_soon, lock, ms, spawn_waiter, wait_until};
+use crate::common::{expect_soon, fair_lock, lock, ms, spawn_waiter, wait_until};
 
 const LONG_TTL: Duration = Duration::from_secs(30);
 
@@ -59,10 +59,27 @@ async fn g2_a_renewal_that_no_replica_has_does_not_extend_the_lease() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_release_within_a_turn_waits_for_no_replica() {
+    let pair = RedisPair::start();
+    let lock = lock(&client(&pair, 1).await, "a", LONG_TTL);
+    // A busy machine can miss the turn.
+    wait_until("a handover", || async {
+        let first = lock.acquire().await.unwrap();
+        pair.detach_replica();
+        let (next, released) =
+            tokio::join!(biased; lock.acquire_timeout(ms(1_000)), first.release());
+        released.unwrap();
+        pair.attach_replica();
+        next.is_ok()
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn g1_a_handover_counts_only_after_a_poll_that_the_replicas_acknowledged() {
     let pair = RedisPair::start();
     let client = client(&pair, 1).await;
-    let lock = lock(&client, "a", LONG_TTL);
+    let lock = fair_lock(&client, "a");
     let mut holder = lock.acquire().await.unwrap();
     for _ in 0..5 {
         let waiting = spawn_waiter(&client, &lock).await;

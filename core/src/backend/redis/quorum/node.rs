@@ -95,7 +95,7 @@ impl Node {
     /// Renews votes, and raises their tokens; `lua/renew.lua` lists the modes.
     pub(super) async fn renew(&self, leases: &[Renewal], mode: &str) -> Vec<Result<VoteState>> {
         let mut batch = self.redis.new_batch(leases.len());
-        for Renewal { waiter, token, ttl } in leases {
+        for Renewal { waiter, token, ttl, .. } in leases {
             let mut call = self.owner_call(&scripts::RENEW, waiter);
             call.arg(whole_millis(*ttl)).arg(token.get()).arg(self.longest_ttl_ms).arg(mode);
             self.redis.add_to_batch(&mut batch, call, 0);
