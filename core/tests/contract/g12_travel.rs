@@ -119,13 +119,13 @@ async fn g12_cancelled_calls_leave_nothing_behind_on_redis() {
     let direct = Client::connect_with(&server.url(), long_timeouts()).await.unwrap();
     let client = Client::connect_with(&proxy.redis_url(), long_timeouts()).await.unwrap();
     let owner = async || direct.inspect("a").await.unwrap().owner;
-    let lease = acquire(&client).await;
+    // A first resume loads its script, which would otherwise need a reply.
+    let lease = client.resume(&acquire(&client).await.detach().await.unwrap()).await.unwrap();
     proxy.pause_connections();
     assert!(lease.detach().now_or_never().is_none());
     proxy.resume_connections();
     assert!(lease.is_held());
     let detached = lease.detach().await.unwrap();
-    client.settled().await;
 
     proxy.inject(Direction::Replies, Fault::Discard);
     tokio::select! {
