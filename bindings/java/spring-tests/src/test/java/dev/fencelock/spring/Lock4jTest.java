@@ -38,7 +38,8 @@ class Lock4jTest {
     private final Jobs oldJobs = before.bean(Jobs.class);
     private final Jobs newJobs = after.bean(Jobs.class);
 
-    static class Jobs {
+    /** Public, because on Java 8 its proxy belongs to the class loader of the page. */
+    public static class Jobs {
         @Lock4j(name = "job", keys = "#id", acquireTimeout = 20_000)
         public <T> T run(String id, Callable<T> body) throws Exception {
             return body.call();
