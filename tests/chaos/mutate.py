@@ -165,7 +165,7 @@ def first_failing_seed(seeds: int, first: int = 0) -> SeedFailure | None:
 
 
 def publish(failures: dict[str, SeedFailure]) -> None:
-    """Prints the table of planted bugs and writes it to the results, if it is complete."""
+    """Prints the table of planted bugs and writes it to tests/README.md, if it is complete."""
     names = [name for name, *_ in simulated.MUTANTS]
     if not all(name in failures for name in names):
         return

@@ -11,7 +11,7 @@ import sys
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGES = list((ROOT / "core" / "docs").rglob("*.md"))
+PAGES = [*(ROOT / "core" / "docs").rglob("*.md"), ROOT / "tests" / "README.md"]
 
 
 def main(section: str) -> None:

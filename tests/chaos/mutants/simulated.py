@@ -1,4 +1,4 @@
-"""Planted bugs that the simulator must find by itself. core/docs/results.md has their table.
+"""Planted bugs that the simulator must find by itself. tests/README.md has their table.
 
 Each has a name, then triples of file, old text and new text.
 """
