@@ -168,7 +168,7 @@ old = redis.Redis.from_url("redis://127.0.0.1/0").lock("lock:product/123/old", t
 
 @pytest.mark.parametrize("is_waiting", [False, True], ids=["working", "waiting"])
 @pytest.mark.parametrize(
-    ("recipe", "prefix"), [("From redis-py", ""), ("Two releases", "lock:")], ids=["one", "both"]
+    ("recipe", "prefix"), [("From redis-py", ""), ("Two deployments", "lock:")], ids=["one", "both"]
 )
 def test_g7_an_exit_at_term_leaves_no_lock(
     name: str, recipe: str, prefix: str, is_waiting: bool
@@ -176,7 +176,7 @@ def test_g7_an_exit_at_term_leaves_no_lock(
     url = server_url("redis")
     both = RELEASE_1 + code("From `SET NX` or redsync") + code(recipe)
     own = {"redis://127.0.0.1/0": url.rstrip("/") + "/0", "product/123": name}
-    source = replaced(both if recipe == "Two releases" else code(recipe) + NEW, own) + UNTIL_TERM
+    source = replaced(both if recipe == "Two deployments" else code(recipe) + NEW, own) + UNTIL_TERM
     name = f"lock:{name}".removeprefix(prefix)
     with fencelock.connect(url, prefix=prefix) as client, ExitStack() as rival:
         if is_waiting:
@@ -294,7 +294,7 @@ def mongodb() -> Iterator[dict[str, str]]:
 def two_releases(old: str, heading: str, own: dict[str, str]) -> list[str]:
     """Returns the three releases of the method."""
     new = code(heading)
-    both = f"from contextlib import contextmanager\n{code('Two releases')}"
+    both = f"from contextlib import contextmanager\n{code('Two deployments')}"
     return [replaced(release, own) for release in (old, old + new + both, new + NEW)]
 
 

@@ -23,7 +23,7 @@ ZOOKEEPER = os.environ["FENCELOCK_TEST_ZOOKEEPER_URL"].removeprefix("zookeeper:/
 
 IMPORTS = "package page;\nimport dev.fencelock.*;\n"
 TEMPLATES = {
-    "Two releases": """
+    "Two deployments": """
 public final class Release1 {
     public static void locked(
             java.util.concurrent.locks.Lock old,
