@@ -141,7 +141,6 @@ CLONE = [
     Claim("CONTRIBUTING.md", ["sh"], "tests/tests.mk", "test:"),
     Claim("bindings/*/README.md", ["sh"], "tests/tests.mk", "test:", "Installation"),
     Claim("bindings/*/README.md", ["sh"], "tests/tests.mk", "test:", "Testing"),
-    Claim("bindings/java/README.md", ["sh"], "Makefile", "uniffi-generator:", "Generating Swift"),
     Claim("examples/README.md", ["sh"], "tests/e2e/examples/test_examples.py", "FENCELOCK_URL"),
 ]
 
