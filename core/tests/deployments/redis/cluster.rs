@@ -137,8 +137,9 @@ async fn g1_g4_a_slot_moves_while_it_is_held_and_waited_for() {
     let slot = cluster.slot(&format!("fencelock:{name}"));
     let ttl = ms(3_000);
     let holder = lock(&holding, &name, ttl).acquire().await.unwrap();
-    let first = spawn_waiter(&waiting, &lock(&waiting, &name, ttl)).await;
-    let second = spawn_waiter(&waiting, &lock(&waiting, &name, ttl)).await;
+    let fair = waiting.lock_with(&name, LockOptions::new().ttl(ttl).fair(true)).unwrap();
+    let first = spawn_waiter(&waiting, &fair).await;
+    let second = spawn_waiter(&waiting, &fair).await;
     let queue = async || {
         let info = waiting.inspect(&name).await.unwrap();
         Vec::from_iter(info.queue.into_iter().map(|waiter| waiter.owner))
