@@ -168,6 +168,11 @@ impl Series {
             self.primary = replica;
             tally.killed += 1;
             command(&self.primary, &["REPLICAOF", "NO", "ONE"]).await?;
+            if held.is_none() && timing == AcquireTiming::During {
+                // The cut may have lost only the acknowledgement. The replica then has the rejected
+                // grant without its withdrawal, and this round would have to wait for the ttl.
+                command(&self.primary, &["DEL", "fencelock:a"]).await?;
+            }
             self.address.redirect(self.primary.port());
             self.address.close_connections();
             let kept = match &held {
