@@ -32,6 +32,15 @@ fn mongodb_behind_proxy() -> (MongoReplicaSet, Proxy, String) {
     (set, proxy, url)
 }
 
+/// With a login, a new connection to a slow server needs longer than the connect timeout.
+fn redis_behind_proxy() -> (RedisServer, Proxy, String) {
+    let server = RedisServer::start();
+    server.query::<()>(&["ACL", "SETUSER", "shop", "on", ">secret", "~*", "&*", "+@all"]);
+    let proxy = Proxy::to(server.port());
+    let url = format!("redis://shop:secret@{}/", proxy.host());
+    (server, proxy, url)
+}
+
 /// Checks the promise of every backend: leases last, and a contended lock changes hands.
 async fn check_leases_and_handovers(clients: &[Client; 2], slow_down: impl FnOnce()) {
     let lease = lock(&clients[0], "held", TTL).acquire().await.unwrap();
@@ -85,15 +94,30 @@ async fn locks_work_while_mongodb_replies_late() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn locks_work_while_redis_replies_late() {
-    let server = RedisServer::start();
-    // With a login, a new connection needs longer than the connect timeout.
-    server.query::<()>(&["ACL", "SETUSER", "shop", "on", ">secret", "~*", "&*", "+@all"]);
-    let proxy = Proxy::to(server.port());
-    let clients = connect_two(&format!("redis://shop:secret@{}/", proxy.host())).await;
+    let (_server, proxy, url) = redis_behind_proxy();
+    let clients = connect_two(&url).await;
     check_leases_and_handovers(&clients, || delay_replies(&proxy)).await;
     check_a_lease_travels(&clients).await;
     let error = lock(&clients[0], "tried", TTL).try_acquire().await.unwrap_err();
     assert!(error.to_string().contains("raise request_timeout"), "{error}");
+}
+
+/// With `replicas`, grants have a connection of their own, which opens at the first acquire.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn either_connection_is_enough_while_redis_replies_late() {
+    let (_server, proxy, url) = redis_behind_proxy();
+    let url = format!("{url}?fl.replicas=auto");
+    let holder = Client::connect(&url).await.unwrap();
+    // This loads the scripts.
+    lock(&holder, "a", TTL).acquire().await.unwrap().release().await.unwrap();
+    proxy.close_connections();
+    let lease = lock(&holder, "a", TTL).acquire().await.unwrap();
+    let newcomer = Client::connect(&url).await.unwrap();
+    delay_replies(&proxy);
+    let other = lock(&newcomer, "b", TTL);
+    let (release, acquire) = tokio::join!(lease.release(), other.acquire_timeout(TTL));
+    release.unwrap();
+    acquire.unwrap().release().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

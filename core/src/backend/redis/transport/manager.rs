@@ -1,10 +1,11 @@
 //! Keeps a client's connection to one server open, and reconnects when it breaks.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::Shared;
+use futures_util::future::{Shared, select_ok};
 use redis::{Cmd, Pipeline, RedisError, Value};
 use tokio::sync::oneshot;
 
@@ -29,8 +30,8 @@ const RECOVERY_CHECK_INTERVAL: Duration = Duration::from_millis(25);
 #[derive(Clone)]
 pub(crate) struct ConnectionManager {
     main: Arc<ConnectionSlot>,
-    /// A second connection to the same server, for requests that wait for its replicas.
-    replica_wait: Arc<ConnectionSlot>,
+    /// The second connection to the same server, which only opens with the option `replicas`.
+    other: Arc<ConnectionSlot>,
 }
 
 /// One connection to an endpoint, which may be open, still connecting, or disconnected.
@@ -38,6 +39,10 @@ struct ConnectionSlot {
     endpoint: Endpoint,
     connector: Connector,
     state: Mutex<ConnectionState>,
+    /// True if the last attempt to connect has left a connection, which may have broken since.
+    is_connected: AtomicBool,
+    /// True if the last attempt to connect has timed out, and has left no connection.
+    has_timed_out: AtomicBool,
 }
 
 enum ConnectionState {
@@ -81,19 +86,17 @@ impl ConnectionManager {
     pub(crate) fn new(endpoint: Endpoint, connector: Connector) -> Self {
         let new_slot = |endpoint, connector| {
             let state = Mutex::new(ConnectionState::Disconnected(Backoff::immediate()));
-            Arc::new(ConnectionSlot { endpoint, connector, state })
+            let (is_connected, has_timed_out) = Default::default();
+            Arc::new(ConnectionSlot { endpoint, connector, state, is_connected, has_timed_out })
         };
-        let replica_wait = new_slot(endpoint.clone(), connector.clone());
-        ConnectionManager { main: new_slot(endpoint, connector), replica_wait }
+        let other = new_slot(endpoint.clone(), connector.clone());
+        ConnectionManager { main: new_slot(endpoint, connector), other }
     }
 
     /// Returns a manager that uses a separate connection for requests with WAIT. WAIT blocks its
     /// connection, so it would delay releases on the main one.
     pub(crate) fn replica_wait_manager(&self) -> ConnectionManager {
-        ConnectionManager {
-            main: self.replica_wait.clone(),
-            replica_wait: self.replica_wait.clone(),
-        }
+        ConnectionManager { main: self.other.clone(), other: self.main.clone() }
     }
 
     /// Returns true if both managers share one connection.
@@ -103,7 +106,7 @@ impl ConnectionManager {
 
     /// Sends one command, and never sends it twice. An error reply becomes an `Err`.
     pub(crate) async fn send(&self, command: &Cmd) -> Result<Value, RequestError> {
-        let connection = self.main.connection().await?;
+        let connection = self.connection().await?;
         self.main.check_reply(&connection, connection.send(command).await?)
     }
 
@@ -116,8 +119,17 @@ impl ConnectionManager {
     }
 
     /// Returns the current connection, for a caller whose requests must all use the same one.
+    ///
+    /// A slow server may never finish a handshake in time, although it still replies on the other
+    /// connection. That connection then stands in, or a lease could be granted but not released.
     pub(super) async fn connection(&self) -> Result<Arc<Connection>, RequestError> {
-        self.main.connection().await
+        let needs_stand_in = self.main.has_timed_out.load(Ordering::Relaxed)
+            && self.other.is_connected.load(Ordering::Relaxed);
+        if !needs_stand_in {
+            return self.main.connection().await;
+        }
+        let attempts = [&self.main, &self.other].map(|slot| Box::pin(slot.connection()));
+        Ok(select_ok(attempts).await?.0)
     }
 
     /// Sends commands like [`send_all`](Self::send_all), on the given connection.
@@ -144,7 +156,7 @@ impl ConnectionManager {
     /// Closes the connections permanently.
     pub(crate) fn close(&self) {
         *self.main.state() = ConnectionState::Closed;
-        *self.replica_wait.state() = ConnectionState::Closed;
+        *self.other.state() = ConnectionState::Closed;
         if let Endpoint::Primary(sentinels) = &self.main.endpoint {
             sentinels.close();
         }
@@ -286,6 +298,10 @@ impl ConnectionSlot {
                 }
             };
         }
+        let is_connected = matches!(*state, ConnectionState::Connected(_));
+        let has_timed_out = !is_connected && matches!(opened, Err(RequestError::TimedOut(_)));
+        self.is_connected.store(is_connected, Ordering::Relaxed);
+        self.has_timed_out.store(has_timed_out, Ordering::Relaxed);
         drop(state);
         let _ = result.send(opened);
     }
