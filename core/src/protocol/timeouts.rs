@@ -22,6 +22,8 @@ pub(crate) struct Timeouts {
     pub(super) started: Instant,
     /// The start of the wait for a first reply. `None` once the lock is known to be busy.
     unanswered_since: Option<Instant>,
+    /// True if the lock was known to be busy when the call left its local queue.
+    was_busy_locally: bool,
     outage: Option<Outage>,
 }
 
@@ -37,11 +39,13 @@ struct Outage {
 
 impl Timeouts {
     pub(super) fn new(config: WaitConfig, now: Instant) -> Self {
-        Timeouts { config, started: now, unanswered_since: Some(now), outage: None }
+        let unanswered_since = Some(now);
+        Timeouts { config, started: now, unanswered_since, was_busy_locally: false, outage: None }
     }
 
     /// Records that the call leaves its local queue, and makes its own first attempt.
     pub(super) fn record_first_attempt(&mut self, now: Instant) {
+        self.was_busy_locally = self.unanswered_since.is_none();
         self.unanswered_since.get_or_insert(self.outage.as_ref().map_or(now, |it| it.start));
     }
 
@@ -120,7 +124,9 @@ impl Timeouts {
         let timed_out = Error::timeout(name, timeout.unwrap_or_default());
         // After a longer outage, the last reply no longer shows that the lock is busy.
         let is_brief = |outage: &Outage| outage.start.until(now) < retry_interval.min(RETRY_TIME);
-        Some(match (self.unanswered_since, self.outage.take()) {
+        // A call that has spent its time behind a busy lock doesn't blame one slow reply.
+        let unanswered_since = self.unanswered_since.filter(|_| !self.was_busy_locally);
+        Some(match (unanswered_since, self.outage.take()) {
             (None, None) => timed_out,
             (None, Some(outage)) if is_brief(&outage) => timed_out.with_source(outage.last_error),
             (_, Some(outage)) => outage.last_error.for_lock(name),

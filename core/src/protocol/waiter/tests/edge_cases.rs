@@ -99,6 +99,17 @@ fn a_local_waiter_gets_a_reply_to_its_first_attempt_but_not_after_a_restart() {
 }
 
 #[test]
+fn a_slow_first_reply_does_not_hide_that_a_local_waiter_found_the_lock_busy() {
+    for (is_busy, expected) in [(true, ErrorKind::Timeout), (false, ErrorKind::Unavailable)] {
+        let mut wait = WaitMachine::new(config(Some(ms(1_000))), AcquireMode::Enqueue, at(0));
+        wait.check_local_wait(&Contact::replied(at(0), is_busy), at(0), at(0)).unwrap();
+        let first = wait.handle(Event::Started { jitter: 0.0 }, at(0));
+        assert_waits(first, Some(AcquireMode::Enqueue), 2_000);
+        assert_fails(wait.handle(Event::Timer, at(2_000)), expected);
+    }
+}
+
+#[test]
 fn a_reply_shows_a_busy_lock_until_the_next_reply_is_overdue() {
     for (start, is_busy) in [(4_199, true), (4_200, false)] {
         let mut wait = WaitMachine::new(config(Some(ms(0))), AcquireMode::Enqueue, at(start));
