@@ -17,7 +17,7 @@ const DEAD_WAITERS: Duration = Duration::from_secs(13);
 const SILENT_SERVER: Duration = Duration::from_millis(500);
 /// The longest delay between two attempts of a quorum's waiter.
 const MAX_BACKOFF: Duration = Duration::from_millis(510);
-/// The time for which a server that fails in the middle of a vote can delay that vote.
+/// The time after which a client repeats a request, such as a vote whose server has failed.
 const LOST_REQUEST: Duration = Duration::from_secs(2);
 /// The time for which a lock may stay free after an outage: a lost request, a poll and a claim.
 const AFTER_OUTAGE: Duration = Duration::from_secs(5);
@@ -153,6 +153,14 @@ impl Phase<'_> {
             let cooldown = self.rivals(call).filter(is_hit).map(|other| other.min_hold).max();
             let blocked = expiry.max(cooldown.unwrap_or_default());
             occupations.push((outage.start, outage.end + blocked + AFTER_OUTAGE));
+            // With `replicas`, releases have their own connection, which can stay silent for longer
+            // than the one that has brought the grant.
+            if plan.waits_for_replica || plan.has_auto_replicas {
+                let late = self.rivals(call).filter(|other| outage.may_be_silent_at(other.ended));
+                occupations.extend(
+                    late.map(|other| (other.ended, other.ended + LOST_REQUEST + other.min_hold)),
+                );
+            }
         }
         occupations.sort_unstable();
         // The waiters of a quorum back off at random, and can split the vote several times in a row.

@@ -75,10 +75,10 @@ impl Outage {
         self.kind != Kind::Slow
     }
 
-    /// Returns true if a connection from before a cut may have been silent until now.
-    fn may_delay_replies(&self) -> bool {
+    /// Returns true if a connection from before a cut may have been silent until `time`.
+    pub(crate) fn may_be_silent_at(&self, time: Time) -> bool {
         let recovery = (self.end - self.start).min(network::TCP_TIMEOUT / 2);
-        self.kind == Kind::Cut && now() < self.end + recovery
+        self.kind == Kind::Cut && (self.start..self.end + recovery).contains(&time)
     }
 
     /// Returns true if a call has time to give up a request, to pause and to retry before `limit`.
@@ -192,7 +192,8 @@ pub(crate) fn check_failed_acquire(world: &World, call: &Call, error: &Error) {
     // A short call spends all its time on its first request, because the server may just be slow.
     let is_short = call.kind == CallKind::Try || call.timeout.is_some_and(|t| t <= REQUEST_TIMEOUT);
     let has_waited = now() >= call.began + REQUEST_TIMEOUT.min(call.ttl).mul_f64(0.98);
-    if is_short && has_waited && world.outages.borrow().iter().any(Outage::may_delay_replies) {
+    let is_silent = |outage: &Outage| outage.may_be_silent_at(now());
+    if is_short && has_waited && world.outages.borrow().iter().any(is_silent) {
         return;
     }
     // Each further name of a lock only gets the rest of the timeout.
