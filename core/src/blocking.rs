@@ -1,6 +1,6 @@
 //! A blocking API for code without an async runtime.
 //!
-//! Don't call these functions from async code: they block the thread.
+//! Don't call these functions from async code, because they block the thread.
 //!
 //! ```
 //! use fencelock::blocking::Client;
@@ -254,7 +254,7 @@ impl Lease {
         self.0.check()
     }
 
-    /// Waits up to `timeout` for the lease to be lost. Returns true if it is lost.
+    /// Waits up to `timeout` for the lease to be lost, and returns whether it was.
     ///
     /// Returns false at once if the lease was released.
     pub fn wait_lost(&self, timeout: Duration) -> bool {
@@ -346,9 +346,9 @@ impl LeaseWatcher {
     }
 }
 
-/// The blocking form of [`crate::Adapter`]. It connects [`Lock::transaction`] to your driver.
+/// The blocking form of [`crate::Adapter`], which connects [`Lock::transaction`] to your driver.
 pub trait Adapter {
-    /// An open transaction, which your work gets. **Dropping it must roll it back.**
+    /// An open transaction, which is passed to your closure. **Dropping it must roll it back.**
     type Transaction;
 
     /// The error of your driver.
@@ -357,10 +357,10 @@ pub trait Adapter {
     /// As [`crate::Adapter::dialect`].
     fn dialect(&self) -> Dialect;
 
-    /// Gets a connection that nothing else uses, and begins a transaction on it. Don't run a query.
+    /// Begins a transaction on a dedicated connection, without running a query.
     ///
-    /// Pass `timeout` to your pool, because fencelock can't interrupt this call. `None` means
-    /// forever. An error after that time becomes `Timeout`.
+    /// Pass `timeout` to your pool, because fencelock can't interrupt this call. `None` means no
+    /// limit. An error after the timeout is reported as `Timeout`.
     fn begin(&mut self, timeout: Option<Duration>) -> Result<Self::Transaction, Self::Error>;
 
     /// As [`crate::Adapter::execute`].

@@ -22,14 +22,14 @@ use crate::protocol::owner::parse_trace;
 use crate::runtime::clock::Instant;
 use crate::runtime::engine::Engine;
 
-/// A client of one backend. All its locks share its connections and its renewal task.
+/// A client for one backend. All its locks share its connections and its watchdog.
 ///
 /// Cloning is cheap, and all clones are the same client.
 ///
 /// Connections and renewals run on one background thread per process, so they continue even if your
 /// runtime blocks or shuts down.
 ///
-/// A lease keeps its client alive, and continues after [`close`](Client::close).
+/// A lease keeps its client alive, and stays held after [`close`](Client::close).
 #[derive(Clone)]
 pub struct Client {
     handle: Arc<ClientHandle>,
@@ -39,7 +39,7 @@ impl Client {
     /// Connects to the backend of `url`: `memory:`, `file:///dir`, `redis://…`, `mongodb://…`,
     /// `zookeeper://…` and their variants.
     ///
-    /// Makes one connection attempt. It retries only if this process was paused meanwhile.
+    /// Makes a single connection attempt, unless the process is paused during that attempt.
     ///
     /// # Errors
     ///
@@ -50,7 +50,7 @@ impl Client {
         Self::connect_with(url, ClientOptions::new()).await
     }
 
-    /// Like [`connect`](Client::connect), with options. They override the options in the URL.
+    /// Like [`connect`](Client::connect), with options that override those in the URL.
     pub async fn connect_with(url: &str, options: ClientOptions) -> Result<Self> {
         let (url, from_url) = BackendUrl::parse(url)?;
         let options = options.or(from_url);
@@ -100,7 +100,7 @@ impl Client {
         Lock::new(self.handle.clone(), [name], options)
     }
 
-    /// Returns a lock over several names. You get all of them or none.
+    /// Returns a lock over several names, which acquires all of them or none.
     ///
     /// All clients acquire the names in the same order, so two such locks can't deadlock each
     /// other. If you lose the lease on one name, fencelock releases the others.
@@ -123,19 +123,21 @@ impl Client {
         Lock::new(self.handle.clone(), names, options)
     }
 
-    /// Takes over the lease behind a string from [`Lease::detach`]. Only one resume succeeds.
+    /// Takes over a lease, given the string from [`Lease::detach`]. The string works only once.
     ///
     /// The new lease has a full ttl, a higher token and this client's default metadata. It keeps
-    /// the options `ttl`, `renew` and `group`, and the rest of `min_hold`. `max_hold` starts again.
+    /// the options `ttl`, `renew` and `group`, and the remainder of `min_hold`, whereas `max_hold`
+    /// starts again.
     ///
-    /// If you drop the future or get `Unavailable`, the request may already have taken the lease.
-    /// fencelock then releases the lock in the background. Otherwise, the string stays valid.
+    /// If you drop the future or get `Unavailable`, the request may already have taken the lease,
+    /// in which case fencelock releases the lock in the background. Otherwise, the string stays
+    /// valid.
     ///
     /// # Errors
     ///
-    /// - `Lost` if the lease was resumed before, has expired or was force-released.
+    /// - `Lost` if the lease was already resumed, has expired or was force-released.
     /// - `InvalidArgument` if the string is damaged, or comes from another kind of backend, prefix
-    ///   or collection. The call then does no I/O.
+    ///   or collection. This is checked before any I/O.
     /// - `Unsupported` if the backend can't detach leases.
     /// - The errors of [`Lock::acquire`] without a timeout.
     pub async fn resume(&self, detached: &str) -> Result<Lease> {
@@ -180,8 +182,8 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// Returns `Unavailable` if one page of the listing exceeds the request timeout. The whole
-    /// listing may take longer.
+    /// Returns `Unavailable` if one page of the listing exceeds the request timeout, which doesn't
+    /// limit the listing as a whole.
     pub async fn list(&self) -> Result<Vec<LockInfo>> {
         let inner = self.handle.inner()?;
         inner.check_usable()?;
@@ -208,21 +210,21 @@ impl Client {
         Ok(all)
     }
 
-    /// Returns the statistics of this client in this process, by group. No I/O.
+    /// Returns this client's statistics by group, without any I/O. They cover only this process.
     pub fn stats(&self) -> Vec<Stats> {
         self.handle.existing().map(|inner| inner.group_counters.snapshot()).unwrap_or_default()
     }
 
-    /// Ends all current leases of `name`, including those of other clients. The next waiter then
-    /// gets the lock. Returns false if there were none.
+    /// Ends all current leases of `name`, including those of other clients, so that the next waiter
+    /// gets the lock. Returns false if there was no lease.
     ///
-    /// Use it in emergencies only. A former holder may not notice until its next renewal, so two
-    /// holders can briefly believe that they have the lock.
+    /// Use it only in emergencies, because a former holder may not notice until its next renewal.
+    /// Until then, two holders can believe that they have the lock.
     pub async fn force_release(&self, name: &str) -> Result<bool> {
         let name = self.handle.settings().check_name(name)?;
         let inner = self.handle.inner()?;
         inner.check_usable()?;
-        // This request is never repeated, because it could then end the next holder's lease too.
+        // This request is never retried, because it could then end the next holder's lease too.
         let request = async { inner.backend.force_release(&name).await };
         let reply = inner.call(reply_within(inner.settings.request_timeout, request)).await;
         inner.local_queues.end_cohort(&name);
@@ -244,8 +246,8 @@ impl Client {
     /// Closes the client like [`close`](Client::close), and releases all its leases, even if their
     /// work is still running. It also works after `close`, and returns within 500 ms.
     ///
-    /// The holders see their leases as lost, but another holder can enter before they stop. So use
-    /// it where no work can be left, such as at the end of a test.
+    /// The holders see their leases as lost, but another holder can enter before they stop, so use
+    /// this only when no work can be running, such as at the end of a test.
     ///
     /// Cancel-safe: closing continues in the background.
     pub async fn force_close(&self) {
@@ -293,7 +295,7 @@ impl Client {
         self.handle.is_closed()
     }
 
-    /// Sends a request that changes nothing. Like a try, it is repeated within the request timeout.
+    /// Sends a read-only request, and retries it within the request timeout like `try_acquire`.
     async fn read<T>(&self, request: impl Fn(&dyn Backend) -> ReplyFuture<T>) -> Result<T> {
         let inner = self.handle.inner()?;
         inner.check_usable()?;

@@ -15,7 +15,7 @@ use crate::name::Name;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ErrorKind {
-    /// The wait for the lock reached its timeout.
+    /// The lock wasn't acquired within the timeout.
     Timeout,
     /// The lease passed its deadline, or the backend reported that it has ended. A lost lease can't
     /// be recovered.
@@ -26,12 +26,12 @@ pub enum ErrorKind {
     Closed,
     /// The client or lease belongs to the parent of this forked process.
     Forked,
-    /// An argument, option or URL is not allowed. The message lists the allowed values.
+    /// An argument, option or URL is invalid. The message lists the allowed values.
     InvalidArgument,
     /// This version of fencelock doesn't support the server, the URL scheme or the stored data
     /// format.
     Unsupported,
-    /// The backend didn't reply, or can't serve locks now.
+    /// The backend didn't reply, or can't currently serve locks.
     Unavailable,
     /// The backend rejected the credentials, or they lack a permission that the lock needs.
     AuthFailed,
@@ -39,8 +39,8 @@ pub enum ErrorKind {
     Conflict,
     /// A bug in fencelock.
     Internal,
-    /// The work under a fenced transaction has left the fence, or would have. Earlier writes may be
-    /// stored, so check before you retry.
+    /// Work in a fenced transaction ran outside the fence, or would have. Earlier writes may have
+    /// been committed, so check before you retry.
     Unfenced,
 }
 
@@ -160,7 +160,7 @@ impl Error {
 
     /// Returns the number of waiters that were ahead in the queue at the time of the timeout.
     ///
-    /// The local waiters of other clients don't count, because the backend doesn't have them.
+    /// The count excludes other clients' local waiters, which the backend doesn't know about.
     pub fn ahead(&self) -> Option<usize> {
         self.blockers.as_ref().map(|blockers| blockers.ahead)
     }

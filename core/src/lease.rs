@@ -15,13 +15,13 @@ use crate::runtime::engine::Engine;
 use crate::runtime::fork;
 use crate::token::Token;
 
-/// A held lock: the value that `acquire` returns. You can release it from any thread or task.
+/// A held lock, as returned by `acquire`. You can release it from any thread or task.
 ///
 /// Dropping a lease releases it in the background. Call [`release`](Lease::release) to find out
 /// whether you held the lock until the end.
 ///
-/// [`is_held`](Lease::is_held) only compares the local clock with the lease's deadline. It sends no
-/// request.
+/// [`is_held`](Lease::is_held) only compares the local clock with the lease's deadline, without
+/// contacting the server.
 ///
 /// A lease can't stop your code between a check and the next write. Pass the [fencing
 /// token](Lease::token) along with the write.
@@ -49,7 +49,7 @@ impl Lease {
         self.0.leases.iter().for_each(|held| held.expect_loss());
     }
 
-    /// Returns the fencing token. It is greater than every earlier token of this name.
+    /// Returns the fencing token, which is greater than every earlier token of this name.
     ///
     /// For a lease over several names, it is the token of the first one; see
     /// [`tokens`](Lease::tokens).
@@ -69,8 +69,8 @@ impl Lease {
         self.0.leases.first().waiter.name.as_str()
     }
 
-    /// Returns the owner id, 32 hexadecimal digits. [`inspect`](crate::Client::inspect) shows the
-    /// same id. The leases of one [turn](crate::LockOptions::fair) share it.
+    /// Returns the owner id that [`inspect`](crate::Client::inspect) shows, as 32 hexadecimal
+    /// digits. All leases of one [turn](crate::LockOptions::fair) have the same id.
     pub fn owner(&self) -> String {
         self.0.leases.first().waiter.owner.to_string()
     }
@@ -87,7 +87,7 @@ impl Lease {
         self.0.holder_trace.as_ref()?.get().map(String::as_str)
     }
 
-    /// Returns true if the lock is yours now.
+    /// Returns true if you still hold the lock.
     ///
     /// Each call checks the clock, so the result is correct even right after the process was
     /// paused. It is always false in a forked child.
@@ -111,7 +111,7 @@ impl Lease {
         self.0.client.engine()
     }
 
-    /// Checks that you still hold the lock, for use between two steps of your work. No I/O.
+    /// Checks that you still hold the lock, without any I/O. Call it between steps of your work.
     ///
     /// # Errors
     ///
@@ -122,7 +122,7 @@ impl Lease {
 
     /// Waits until the lease is lost. Cancel-safe.
     ///
-    /// If the server stops responding, this completes shortly after the lease's deadline. Never
+    /// If the server stops responding, this completes shortly after the lease's deadline. It never
     /// completes if the lease is released.
     pub async fn lost(&self) {
         if self.ended().await == LeaseEnd::Released {
@@ -166,8 +166,8 @@ impl Lease {
         self.renew_for(self.0.leases.first().waiter.ttl).await
     }
 
-    /// Extends the lease like [`renew`](Lease::renew), but to `ttl` from now. It never shortens the
-    /// lease.
+    /// Extends the lease like [`renew`](Lease::renew), but to `ttl` from now. A renewal never
+    /// shortens the lease.
     ///
     /// # Errors
     ///
@@ -207,11 +207,11 @@ impl Lease {
     /// Stops the renewals, and returns a string for [`Client::resume`](crate::Client::resume).
     ///
     /// The call renews the lease once, so the lock stays held for a full ttl. For more time, call
-    /// [`renew_for`](Lease::renew_for) first. The string has only ASCII letters, digits, dots and
-    /// underscores. It shows the lock's name, and contains no address or credentials.
+    /// [`renew_for`](Lease::renew_for) first. The string consists of ASCII letters, digits, dots
+    /// and underscores, and reveals the lock's name but no address or credentials.
     ///
-    /// This object then behaves like a released lease. Releasing it, dropping it or closing its
-    /// client leaves the lock alone.
+    /// This object then behaves like a released lease, so releasing it, dropping it or closing its
+    /// client no longer frees the lock.
     ///
     /// Cancel-safe: a call that is cancelled or fails doesn't end the lease or its renewals.
     ///
@@ -247,8 +247,8 @@ impl Lease {
     ///
     /// # Errors
     ///
-    /// Returns `Lost` without running `work` if another holder has been in between. The other
-    /// errors are those of [`Lock::transaction`](crate::Lock::transaction).
+    /// Returns `Lost` without running `work` if a newer holder has already written the fence. The
+    /// other errors are those of [`Lock::transaction`](crate::Lock::transaction).
     pub async fn transaction<A: Adapter, T, E: From<Error> + From<A::Error>>(
         &self,
         adapter: A,

@@ -16,9 +16,9 @@ use crate::protocol::messages::AcquireMode;
 use crate::protocol::owner::parse_trace;
 use crate::runtime::engine::Engine;
 
-/// A lock: a name plus options. Creating one doesn't acquire anything.
+/// A handle to a named lock, with its options. Creating one doesn't acquire anything.
 ///
-/// A lock is cheap to clone and to share. Two tasks that share one lock object exclude each other.
+/// A lock is cheap to clone and to share, and tasks that share one still exclude each other.
 #[derive(Clone)]
 #[must_use = "a lock holds nothing before it is acquired"]
 pub struct Lock {
@@ -47,13 +47,13 @@ impl Lock {
         self.spec.names.iter().map(Name::as_str)
     }
 
-    /// Returns the option [`timeout`](LockOptions::timeout). `None` means forever.
+    /// Returns the [`timeout`](LockOptions::timeout) option, or `None` if the lock waits forever.
     pub fn timeout(&self) -> Option<Duration> {
         self.spec.options.timeout
     }
 
     /// Returns a copy of this lock whose acquires belong to the given trace, a W3C `traceparent`
-    /// value. With text in any other format, the copy has no trace.
+    /// value. If the value is malformed, the copy has no trace.
     ///
     /// [`inspect`](crate::Client::inspect) then shows the trace, and
     /// [`Lease::waited_for`](crate::Lease::waited_for) returns the previous holder's trace.
@@ -65,7 +65,8 @@ impl Lock {
         &self.spec
     }
 
-    /// Waits for the lock, up to its [`timeout`](LockOptions::timeout). The default is forever.
+    /// Acquires the lock, waiting up to its [`timeout`](LockOptions::timeout), or forever by
+    /// default.
     ///
     /// Cancel-safe: an acquire that you drop leaves nothing behind. If a request is in flight,
     /// fencelock waits for its reply in the background and then undoes the request.
@@ -81,18 +82,18 @@ impl Lock {
         self.acquire_unless(CallTimeout::NotGiven, pending()).await
     }
 
-    /// Waits up to `timeout` for the lock. This argument overrides the lock's `timeout` option.
+    /// Acquires the lock, waiting up to `timeout` instead of the lock's `timeout` option.
     ///
     /// A zero timeout makes a single attempt, which succeeds if the lock is free and has no
     /// waiters.
     ///
-    /// The first attempt always gets its reply, within the request timeout, so a short `timeout`
+    /// The first attempt always waits up to the request timeout for its reply, so a short `timeout`
     /// never fails on a free lock. Apart from that, the call takes at most `timeout` + 50 ms.
     /// Cancel-safe like [`acquire`](Lock::acquire).
     ///
     /// # Errors
     ///
-    /// - `Timeout` if other holders or waiters kept the lock from you.
+    /// - `Timeout` if the lock is still held, or other waiters are still ahead of you.
     /// - `InvalidArgument` if `timeout` is above 10 years.
     /// - The errors of [`acquire`](Lock::acquire).
     pub async fn acquire_timeout(&self, timeout: Duration) -> Result<Lease> {
@@ -131,10 +132,10 @@ impl Lock {
         }
     }
 
-    /// Takes the lock if it is free and has no waiters. It never queues.
+    /// Acquires the lock if it is free and has no waiters, without ever joining the queue.
     ///
-    /// The server gets the request timeout for its reply. Within that time, the request is repeated
-    /// after a broken connection. Cancel-safe like [`acquire`](Lock::acquire).
+    /// The call waits up to the request timeout for the server's reply, and retries within that
+    /// time if the connection breaks. Cancel-safe like [`acquire`](Lock::acquire).
     ///
     /// # Errors
     ///
@@ -178,8 +179,8 @@ impl Lock {
     /// Waits for the lock, runs `work` in a fenced database transaction, commits and releases the
     /// lock.
     ///
-    /// If the lease is lost before the commit, your database makes the next holder wait. So `work`
-    /// isn't interrupted, and it never runs twice. The database needs [the fence's
+    /// If the lease is lost before the commit, your database makes the next holder wait, so `work`
+    /// isn't interrupted and never runs twice. The database needs [the fence's
     /// table](crate::fence::Dialect::create_table).
     ///
     /// ```
@@ -193,8 +194,8 @@ impl Lock {
     /// # }
     /// ```
     ///
-    /// Only the transaction that `work` gets is fenced. Don't nest calls, because each call has a
-    /// transaction of its own. For several names, use [`lock_all`](crate::Client::lock_all).
+    /// Only the transaction that is passed to `work` is fenced. Don't nest calls, because each call
+    /// has a transaction of its own. For several names, use [`lock_all`](crate::Client::lock_all).
     ///
     /// The call waits for the release, so the lock is free when it returns. After the commit, a
     /// failed release or a lost lease is only logged.
@@ -202,18 +203,18 @@ impl Lock {
     /// # Cancelling
     ///
     /// If you drop the future or `work` panics, fencelock drops the transaction, which rolls back.
-    /// It then releases the lock in the background. If the commit has already been sent, the
-    /// transaction may be stored.
+    /// It then releases the lock in the background. If the commit has already been sent, it may
+    /// still succeed.
     ///
     /// # Errors
     ///
     /// - The error of `work`, after a rollback.
-    /// - The error of your driver. If the commit fails, the transaction may still be stored.
+    /// - The error of your driver. Even if the commit fails, it may have taken effect.
     /// - `Timeout` if the lock, a connection or the fence's row isn't free within the lock's
     ///   [`timeout`](LockOptions::timeout).
     /// - `Unfenced` if the database is read-only, or `work` has ended the transaction itself.
-    ///   Earlier writes may be stored, so don't retry blindly.
-    /// - `InvalidArgument` if the lock isn't exclusive, or the adapter begins no transaction.
+    ///   Earlier writes may have been committed, so don't retry blindly.
+    /// - `InvalidArgument` if the lock isn't exclusive, or the adapter doesn't begin a transaction.
     /// - `Unsupported` if the table is missing.
     /// - `Conflict` if the table has higher tokens than the lock's backend.
     /// - The errors of [`acquire`](Lock::acquire).

@@ -1,4 +1,4 @@
-//! Names of locks. They are checked before any I/O.
+//! Lock names, which are validated before any I/O.
 
 use std::borrow::Borrow;
 use std::fmt;

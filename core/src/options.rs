@@ -86,7 +86,7 @@ impl LockOptions {
 
     /// Sets how long the backend keeps a lease without renewal. Default 30 s; 100 ms to 24 h.
     ///
-    /// If the holder crashes, the other waiters wait this long.
+    /// If the holder crashes, the lock stays unavailable for up to this long.
     #[must_use]
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = ttl;
@@ -95,19 +95,19 @@ impl LockOptions {
 
     /// Turns renewals by the watchdog on or off. Default `true`.
     ///
-    /// With `false`, the lease ends at ttl, unless [`Lease::renew`](crate::Lease::renew) extends it
-    /// to a full ttl again.
+    /// With `false`, the lease expires after its ttl, unless [`Lease::renew`](crate::Lease::renew)
+    /// extends it to a full ttl again.
     #[must_use]
     pub fn renew(mut self, renew: bool) -> Self {
         self.renew = renew;
         self
     }
 
-    /// Sets the longest time that a lease may be held, even if it is renewed. Default: none.
+    /// Sets the maximum time that a lease may be held, even if it is renewed. Default: none.
     ///
     /// When that time is over, the lease is lost and fencelock frees the lock, which protects you
-    /// from a hang or a missed release. Any time from 100 ms on is valid. It never changes the ttl,
-    /// so the ttl still decides how long a crashed holder blocks the lock.
+    /// from a hang or a missed release. The minimum is 100 ms. This option doesn't change the ttl,
+    /// which still determines how long a crashed holder blocks the lock.
     #[must_use]
     pub fn max_hold(mut self, max_hold: impl Into<Option<Duration>>) -> Self {
         self.max_hold = max_hold.into();
@@ -117,8 +117,8 @@ impl LockOptions {
     /// Sets the minimum time that the lock stays unavailable once it is acquired. Default: none.
     ///
     /// If you release the lease before that time is over, the call returns at once, but the lock
-    /// stays unavailable (in *cooldown*) for the remainder. So a short job runs only once, even if
-    /// all your servers start it at the same time.
+    /// stays unavailable (in *cooldown*) for the remainder. A short job therefore runs only once,
+    /// even if all your servers start it at the same time.
     ///
     /// If the holder crashes, there is no cooldown.
     #[must_use]
@@ -162,8 +162,8 @@ impl LockOptions {
         self
     }
 
-    /// Sets a short text that [`inspect`](crate::Client::inspect) shows with the holder. Default:
-    /// host, process id and language.
+    /// Sets a short description that [`inspect`](crate::Client::inspect) shows with the holder.
+    /// Default: host, process id and language.
     #[must_use]
     pub fn metadata(mut self, text: impl Into<Arc<str>>) -> Self {
         self.metadata = Some(text.into());
@@ -280,7 +280,7 @@ pub fn check_timeout(timeout: Option<Duration>) -> Result<()> {
     }
 }
 
-/// The options of a client. They override the options in the URL, such as `fl.prefix=`.
+/// The options of a client, which override those in the URL, such as `fl.prefix=`.
 ///
 /// | option | in the URL | default | allowed |
 /// |---|---|---|---|
@@ -316,7 +316,7 @@ pub struct ClientOptions {
     pub(crate) language: Option<&'static str>,
 }
 
-/// The naming scheme for lock nodes in ZooKeeper. It determines which other libraries' locks are
+/// The naming scheme for lock nodes in ZooKeeper, which determines which other libraries' locks are
 /// compatible.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -358,16 +358,16 @@ impl ClientOptions {
         Self::default()
     }
 
-    /// Sets the timeout for the initial connection. It also limits how long an acquire waits for
-    /// the backend's first reply.
+    /// Sets the timeout for the initial connection. Until a lazy client has connected, it also
+    /// limits how long an acquire waits for the backend.
     #[must_use]
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.connect_timeout = Some(timeout);
         self
     }
 
-    /// Sets the time that the server gets for a reply, which limits a try. Calls with more time
-    /// repeat their request, and still accept a late reply.
+    /// Sets how long to wait for a reply, which limits calls such as `try_acquire`. Calls with a
+    /// longer timeout resend their request, but still accept a late reply.
     #[must_use]
     pub fn request_timeout(mut self, timeout: Duration) -> Self {
         self.request_timeout = Some(timeout);
@@ -404,9 +404,9 @@ impl ClientOptions {
         self
     }
 
-    /// Sets how many replicas must have a lock before it counts (Redis): [`Replicas::Auto`], or a
-    /// number. With the default of 0, a failover can lose the newest leases, so `connect` warns about
-    /// a Sentinel or Cluster URL unless you set this option.
+    /// Sets how many replicas must acknowledge an acquire (Redis): [`Replicas::Auto`], or a number.
+    /// With the default of 0, a failover can lose the newest leases, so `connect` warns about a
+    /// Sentinel or Cluster URL unless you set this option.
     ///
     /// If too few replicas acknowledge a grant, the acquire retries until its timeout. It then fails
     /// with `Unavailable`, and fencelock releases the unconfirmed grant.
@@ -416,7 +416,7 @@ impl ClientOptions {
         self
     }
 
-    /// Sets the longest ttl that a lock may have (Redis quorum). Default 30 s.
+    /// Sets the maximum ttl of a lock (Redis quorum). Default 30 s.
     ///
     /// After a restart or data loss, a server grants no locks for this long, so that the leases
     /// that it lost expire first. All clients of these servers must use the same value.
@@ -441,11 +441,12 @@ impl ClientOptions {
         self
     }
 
-    /// Sets a file with the password, which replaces any other password for the servers. Line
-    /// breaks at its end are ignored.
+    /// Sets a file to read the password from, which overrides any other password for the servers.
+    /// Trailing newlines are ignored.
     ///
-    /// Each new connection uses the file's current content, so the password can change while the
-    /// client runs. The same is true of the TLS files. On ZooKeeper, a session keeps its password.
+    /// Each new connection uses the file's current content, so you can rotate the password while
+    /// the client runs. The same is true of the TLS files. On ZooKeeper, a session keeps its
+    /// password.
     #[must_use]
     pub fn password_file(mut self, file: impl Into<PathBuf>) -> Self {
         self.password_file = Some(file.into());
@@ -494,14 +495,14 @@ impl ClientOptions {
     /// request. Default `false`.
     ///
     /// This helps a service that starts before its server. An acquire then waits for the server, up
-    /// to the connect timeout. It reports the errors that `connect` would have reported.
+    /// to the connect timeout, and reports the errors that `connect` would have reported.
     #[must_use]
     pub fn lazy(mut self, lazy: bool) -> Self {
         self.lazy = Some(lazy);
         self
     }
 
-    /// Sets an option from text, as the URL parameter `fl.<name>=<value>` would.
+    /// Sets an option from a string, as the URL parameter `fl.<name>=<value>` would.
     ///
     /// # Errors
     ///

@@ -3,13 +3,13 @@
 use std::fmt;
 use std::num::NonZeroU64;
 
-/// The fencing token of a lease. It is greater than every earlier token of that name.
+/// The fencing token of a lease, which is greater than every earlier token of that name.
 ///
 /// Pass it along with each write to the data that the lock protects. Your database should reject a
-/// token that is lower than the highest one so far. It must check the token in the same atomic step
-/// as the write.
+/// token that is lower than the highest one it has seen, and must do that check atomically with the
+/// write.
 ///
-/// Then your data is safe, even if a holder pauses between checking its lease and writing.
+/// Your data is then safe even if a holder pauses between checking its lease and writing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Token(NonZeroU64);
 

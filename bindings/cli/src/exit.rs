@@ -91,7 +91,7 @@ fn exit_code_for(kind: ErrorKind) -> u8 {
         ErrorKind::Cancelled | ErrorKind::Closed | ErrorKind::Forked | ErrorKind::Internal => {
             INTERNAL
         }
-        // The command runs no transactions.
+        // The CLI runs no transactions.
         ErrorKind::Unfenced => INTERNAL,
         _ => INTERNAL,
     }

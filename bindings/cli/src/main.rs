@@ -1,4 +1,4 @@
-//! The command `fencelock`: runs a command while it holds a lock, and manages locks.
+//! The `fencelock` CLI, which runs a command while holding a lock, and manages locks.
 //!
 //! The core makes all decisions about locks. This crate has the options, processes, signals, exit
 //! codes and output.

@@ -1,5 +1,5 @@
-//! Exports the stats of a [`Client`] to the recorder of the crate [`metrics`], and so to
-//! Prometheus, OpenTelemetry and others.
+//! Exports the stats of a [`Client`] to the [`metrics`] crate's recorder, and so to Prometheus,
+//! OpenTelemetry and others.
 //!
 //! ```
 //! # async fn run() -> fencelock::Result<()> {
@@ -27,7 +27,7 @@ const EXPORT_INTERVAL: Duration = Duration::from_secs(1);
 ///
 /// # Errors
 ///
-/// `Internal` when the system can't start a thread.
+/// Returns `Internal` if the system can't start a thread.
 pub fn install(client: &Client) -> Result<()> {
     let client = client.clone();
     Engine::current()?.spawn(async move {

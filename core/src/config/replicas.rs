@@ -1,13 +1,13 @@
 //! The values of the option `replicas`.
 
-/// Says how many Redis replicas must have a lock before it counts. A `u32` converts to
+/// The number of Redis replicas that must acknowledge an acquire. A `u32` converts to
 /// [`Count`](Replicas::Count).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Replicas {
     /// Makes each grant wait for one replica, if the primary has any online.
     ///
-    /// A primary without replicas grants at once, so locks continue after a failover, but a
+    /// A primary without replicas grants at once, so locks keep working after a failover, but a
     /// disconnected replica gives no protection. Renewals and releases never wait.
     Auto,
     /// Makes each grant and each renewal wait for this many replicas, from 0 to 100.

@@ -134,7 +134,7 @@ impl Credentials {
         self.user.is_none() && self.password.is_none()
     }
 
-    /// Unsets empty texts, which is how many configurations say that a server has no password.
+    /// Unsets empty strings, which is how many configurations say that a server has no password.
     pub(crate) fn without_empty(self) -> Self {
         let given = |text: Option<String>| text.filter(|text| !text.is_empty());
         Credentials { user: given(self.user), password: given(self.password) }
@@ -252,8 +252,8 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    /// Returns the longest time for which a request stays unanswered before it is sent again. That
-    /// is 2 s by default on every backend, so MongoDB's longer timeout doesn't prolong an outage.
+    /// Returns how long a request may go unanswered before it is resent. That is 2 s by default on
+    /// every backend, so MongoDB's longer timeout doesn't prolong an outage.
     pub(crate) fn retry_interval(&self) -> Duration {
         let timeout = self.request_timeout;
         match self.backend_kind {
@@ -264,7 +264,7 @@ impl Settings {
         }
     }
 
-    /// Returns the time for which the reply to an attempt counts, although others have followed.
+    /// Returns how long a late reply to an attempt is still accepted after a retry.
     pub(crate) fn late_reply_timeout(&self) -> Duration {
         self.retry_interval() * self.backend_kind.attempts_in_flight()
     }

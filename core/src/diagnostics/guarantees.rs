@@ -10,7 +10,7 @@ pub struct Guarantee {
     /// The kind of risk: `restart`, `memory`, `failover`, `outage`, `clock`, `sessions`, `reach`
     /// or `tls`.
     pub subject: &'static str,
-    /// Tells whether locks are safe from this risk.
+    /// Indicates whether locks are safe from this risk.
     pub safety: Safety,
     /// A sentence that explains how this risk affects locks.
     pub text: String,
@@ -26,8 +26,8 @@ pub enum Safety {
     Safe,
     /// The server didn't disclose the settings that determine this risk.
     Unknown,
-    /// A lock can be lost early, so two holders may have it for a while. A quorum also reports
-    /// this if one of its servers gives no votes.
+    /// A lock can be lost early, so two holders may have it for a while. A quorum also reports this
+    /// if one of its servers isn't voting.
     Risk,
 }
 

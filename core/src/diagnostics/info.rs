@@ -34,7 +34,7 @@ impl LockState {
 
 /// A snapshot of one lock's state in the backend.
 ///
-/// It may be out of date when you get it. Use it for inspection, never for decisions.
+/// The snapshot may already be stale when you get it, so never base a locking decision on it.
 ///
 /// Fields such as `owner` and `token` belong to the first holder.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,17 +49,17 @@ pub struct LockInfo {
     pub owner: Option<String>,
     /// The fencing token of the lease. `None` if another library holds the lock.
     pub token: Option<Token>,
-    /// The time for which the lease has been held.
+    /// How long the lease has been held.
     pub held: Option<Duration>,
-    /// The time until the lease expires, unless it is renewed. `None` if it never ends, or if the
-    /// name is free.
+    /// The time until the lease expires, unless it is renewed. `None` if it never expires, or if
+    /// the lock is free.
     pub ttl_left: Option<Duration>,
     /// The metadata of the holder.
     pub metadata: Option<String>,
     /// All holders of the lock, oldest first.
     pub holders: Vec<HolderInfo>,
-    /// The backend's waiters, in the order in which they get the lock, and then this client's local
-    /// waiters. The backend has only the first few waiters of each client.
+    /// The waiters in the backend's queue order, followed by this client's local waiters. The
+    /// backend only queues the first few waiters of each client.
     pub queue: Vec<WaiterInfo>,
 }
 
@@ -121,9 +121,9 @@ pub struct HolderInfo {
     pub owner: String,
     /// The fencing token. `None` if another library holds the lock.
     pub token: Option<Token>,
-    /// The time for which the lease has been held.
+    /// How long the lease has been held.
     pub held: Option<Duration>,
-    /// The time until the lease expires, unless it is renewed. `None` if it never ends.
+    /// The time until the lease expires, unless it is renewed. `None` if it never expires.
     pub ttl_left: Option<Duration>,
     /// The maximum number of concurrent holders that this holder allows, including itself. `None`
     /// for a shared lease.
@@ -140,7 +140,7 @@ pub struct HolderInfo {
 pub struct WaiterInfo {
     /// The owner id, 32 hexadecimal digits.
     pub owner: String,
-    /// The time for which the waiter has been waiting.
+    /// How long the waiter has been waiting.
     pub waiting: Duration,
     /// The metadata of the waiter.
     pub metadata: Option<String>,

@@ -19,13 +19,13 @@ use crate::runtime::engine::Engine;
 ///
 /// Write the methods as `async fn`. If their futures are `Send`, so is the future of `transaction`.
 pub trait Adapter {
-    /// An open transaction, which your work gets. **Dropping it must roll it back.**
+    /// An open transaction, which is passed to your closure. **Dropping it must roll it back.**
     ///
-    /// On MySQL and SQLite, close the connection too. If the call is cancelled at the fence, the
-    /// connection still has fencelock's short lock timeout.
+    /// On MySQL and SQLite, close the connection too, because a call that is cancelled at the fence
+    /// leaves fencelock's short lock timeout set on it.
     ///
-    /// Let this type own its connection. If the type has a lifetime parameter, Rust can't prove
-    /// that your work is `Send`.
+    /// This type should own its connection, because with a lifetime parameter, Rust can't prove
+    /// that your closure's future is `Send`.
     type Transaction;
 
     /// The error of your driver.
@@ -34,7 +34,7 @@ pub trait Adapter {
     /// Returns the dialect of the database.
     fn dialect(&self) -> Dialect;
 
-    /// Gets a connection that nothing else uses, and begins a transaction on it. Don't run a query.
+    /// Begins a transaction on a dedicated connection, without running a query.
     ///
     /// fencelock drops the future after `timeout`, so you can ignore that argument. It calls
     /// `begin` again for each retry.
@@ -54,10 +54,10 @@ pub trait Adapter {
     /// Commits the transaction.
     fn commit(transaction: Self::Transaction) -> impl Future<Output = Result<(), Self::Error>>;
 
-    /// Rolls the transaction back, and gives its connection back to the pool.
+    /// Rolls the transaction back, and returns its connection to the pool.
     fn rollback(transaction: Self::Transaction) -> impl Future<Output = Result<(), Self::Error>>;
 
-    /// Returns the SQLSTATE, the vendor's code and the database's message of `error`.
+    /// Extracts the SQLSTATE, the vendor error code and the database's message from `error`.
     fn describe(error: &Self::Error) -> DatabaseError;
 }
 
@@ -81,18 +81,18 @@ impl TransactionOptions {
     }
 
     /// Limits the total wait for the lock, for a connection and for an earlier holder's
-    /// transaction. It doesn't limit your work. The range is 0 to 10 years, and `None` is forever.
+    /// transaction, but not your own work. The range is 0 to 10 years, and `None` waits forever.
     ///
     /// On a lock, the default is the lock's [`timeout`](crate::LockOptions::timeout). On a lease,
-    /// the default is forever.
+    /// there is no timeout by default.
     #[must_use]
     pub fn timeout(mut self, timeout: impl Into<Option<Duration>>) -> Self {
         self.timeout = timeout.into().map_or(CallTimeout::Forever, CallTimeout::After);
         self
     }
 
-    /// Ends the database session of an earlier holder whose transaction is still open. Default
-    /// `false`.
+    /// Terminates the database session of an earlier holder whose transaction is still open.
+    /// Default `false`.
     ///
     /// fencelock first waits about a second for that transaction, which then rolls back. The option
     /// has no effect on SQLite and MongoDB.
@@ -210,7 +210,7 @@ impl<A: Adapter> Fenced<A> {
 
 /// Releases the lease of a transaction that has ended.
 ///
-/// An error is only logged, because the caller might otherwise repeat a committed transaction.
+/// An error is only logged, because the caller might otherwise retry a committed transaction.
 pub(crate) async fn release(lease: &Lease) {
     if let Err(error) = lease.release_after_block().await {
         tracing::warn!(%error, "the release after a transaction failed");

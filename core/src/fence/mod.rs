@@ -1,10 +1,10 @@
 //! The fence: a row in your database that serializes the transactions of a lock's holders.
 //!
-//! Each transaction first writes its token to the lock's row. That write fails if a newer holder
-//! has been there. It also keeps the row locked until the commit, so a newer holder waits. Your
-//! data is then safe even if a lease expires while its holder is still working.
+//! Each transaction first writes its token to the lock's row. That write fails if the row already
+//! has a newer token, and otherwise locks the row until the commit, so that a newer holder has to
+//! wait. Your data is therefore safe even if a lease expires while its holder is still working.
 //!
-//! Create the table once, with [`Dialect::create_table`]. Then call [`Lock::transaction`].
+//! Create the table once, with [`Dialect::create_table`], and then call [`Lock::transaction`].
 //!
 //! [`Fence`] is the protocol without any I/O, on which all bindings build their `transaction`.
 
@@ -27,7 +27,7 @@ use crate::options::check_timeout;
 use crate::protocol::owner::OwnerId;
 use crate::runtime::clock::Instant;
 
-/// The protocol of one fenced transaction, with its retries. It does no I/O.
+/// A state machine for one fenced transaction, including its retries. It does no I/O.
 ///
 /// 1. If a transaction is open and may have run a statement, call
 ///    [`check_join`](Fence::check_join).
@@ -77,12 +77,12 @@ impl Fence {
         Fence { machine, leases: None, pin: None, is_writing: false }
     }
 
-    /// Returns the rest of the timeout. `None` means forever.
+    /// Returns the remaining timeout, or `None` if there is no limit.
     pub fn time_left(&self) -> Option<Duration> {
         self.machine.time_left(Instant::now())
     }
 
-    /// Returns the limit for getting a connection: the rest of the timeout, but at least a second.
+    /// Returns the timeout for getting a connection: the remaining timeout, but at least a second.
     pub fn pool_timeout(&self) -> Option<Duration> {
         self.machine.pool_timeout(Instant::now())
     }
@@ -92,37 +92,37 @@ impl Fence {
         self.machine.error(failure)
     }
 
-    /// Starts to check if the fence can join an open transaction.
+    /// Starts checking whether the fence can join an open transaction.
     ///
     /// # Errors
     ///
-    /// Ends with `InvalidArgument` if the transaction reads from a snapshot.
+    /// Fails with `InvalidArgument` if the transaction reads from a snapshot.
     pub fn check_join(&mut self, dialect: Dialect) -> Result<Action> {
         self.is_writing = false;
         self.machine.check_join(dialect, self.moment())
     }
 
-    /// Starts to write the fence for all names of `lease`.
+    /// Starts writing the fence for all names of `lease`.
     ///
-    /// In a nested block, leave out a lease that an enclosing block has written. On MySQL and
-    /// MariaDB, a second write makes the first one fail its [`verify`](Fence::verify).
+    /// In a nested block, skip a lease that an enclosing block has written, because on MySQL and
+    /// MariaDB a second write makes the first one fail its [`verify`](Fence::verify).
     ///
     /// # Errors
     ///
-    /// - `Lost` if the lease was overtaken, and the transaction can't begin again with a new one.
+    /// - `Lost` if the row has a newer token, and the transaction can't restart with a new lease.
     /// - `Timeout` if the transaction of an earlier holder stays open.
     /// - `Unfenced` on a replica, or if another connection of this lease holds the row.
     /// - `InvalidArgument` in autocommit, in a savepoint, or with a snapshot that is too old.
     /// - `Unsupported` if the table is missing.
-    /// - `Conflict` if the database has seen higher tokens than the backend gives.
-    /// - `AuthFailed` if the database user may not evict a stale holder.
+    /// - `Conflict` if the database has seen higher tokens than the backend issues.
+    /// - `AuthFailed` if the database user lacks the permission to evict a stale holder.
     pub fn write(&mut self, lease: &Lease, dialect: Dialect, start: Start) -> Result<Action> {
         lease.check_process()?;
         self.pin = lease.leases().iter().next().map(|held| held.pin());
         if lease.leases().state() == LeaseState::Detached {
             lease.check()?;
         }
-        // Inside a block, a lost lease continues until another holder has been in the database.
+        // Inside a block, a lost lease continues until another holder has written the fence.
         if !self.machine.owns_lease() && start.can_restart() {
             lease.check()?;
         }
@@ -136,16 +136,16 @@ impl Fence {
         self.pass_on(result)
     }
 
-    /// Starts to check that a commit would store exactly the fenced work. Call it once at most.
+    /// Starts checking that a commit would store exactly the fenced work. Call it at most once.
     ///
-    /// Set `is_idle` only if the driver isn't in autocommit and reports no open transaction. Then
-    /// the work may have ended with its own commit.
+    /// Set `is_idle` only if the driver isn't in autocommit and reports no open transaction, in
+    /// which case the work may have ended with its own commit.
     ///
     /// # Errors
     ///
-    /// Ends with `Unfenced` if the fenced transaction has failed, or has ended before the work.
-    /// MySQL and MariaDB only show an early commit if another holder has come since, or after
-    /// [`Start::Unverified`].
+    /// Fails with `Unfenced` if the fenced transaction has failed, or has ended before the work.
+    /// MySQL and MariaDB only reveal an early commit if another holder has written the fence since,
+    /// or after [`Start::Unverified`].
     pub fn verify(&mut self, is_idle: bool) -> Result<Action> {
         self.is_writing = false;
         self.machine.verify(is_idle, self.moment())

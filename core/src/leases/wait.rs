@@ -121,7 +121,7 @@ impl<'a> Acquire<'a> {
         }
     }
 
-    /// Waits for the call's turn, and then for the lock. Returns `None` if a try fails.
+    /// Waits for the call's turn, and then for the lock. Returns `None` if `try_acquire` fails.
     pub(super) async fn run(
         &mut self,
         mut cancelled: Pin<&mut (impl Future<Output = ()> + Send)>,

@@ -2,8 +2,9 @@
 //!
 //! - **The caller's timeout rules.** An acquire retries until that timeout. Without one, it
 //!   tolerates an outage of [`RETRY_TIME`].
-//! - **Slow is not busy.** `Timeout` needs a reply that shows another holder or waiter. So the first
-//!   attempt always gets a whole request timeout. A try is an acquire with a timeout of zero.
+//! - **Slow is not busy.** `Timeout` needs a reply that shows another holder or waiter. So the
+//!   first attempt always gets a whole request timeout. `try_acquire` is an acquire with a timeout
+//!   of zero.
 //! - **A wait in the client is no outage.** Each reply to a call ahead starts that request timeout
 //!   again.
 //! - A client that has never connected gives up after its connect timeout.

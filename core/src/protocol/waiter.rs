@@ -34,7 +34,7 @@ pub(crate) struct WaitConfig {
     pub(crate) name: Name,
     pub(crate) ttl: Duration,
     pub(crate) schedule: PollSchedule,
-    /// The timeout of the whole acquire. It is zero for a try.
+    /// The timeout of the whole acquire. It is zero for `try_acquire`.
     pub(crate) timeout: Option<Duration>,
     /// False until a lazy client has reached its backend.
     pub(crate) has_connected: bool,

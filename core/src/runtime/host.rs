@@ -29,7 +29,7 @@ pub trait Host {
     /// Runs `task` in the background. The first poll must come after this call has returned.
     fn spawn(&self, task: BoxFuture<'static, ()>);
 
-    /// Fills `bytes` with random bits. Owner ids are made of them.
+    /// Fills `bytes` with random data, from which owner ids are generated.
     fn fill_random(&self, bytes: &mut [u8]);
 
     /// Opens a TCP connection.

@@ -79,7 +79,7 @@ const IGNORED_OPTION_VALUES: &[(&str, &str)] = &[
     ("tlsdisableocspendpointcheck", "true"),
 ];
 
-/// The settings that the driver lacks, as a prefix of an option and the cure.
+/// The settings that the driver lacks, each as an option's prefix and the suggested fix.
 const UNSUPPORTED_OPTIONS: &[(&str, &str)] = &[
     ("authmechanism=gssapi", LOGINS),
     ("authmechanism=mongodb-cr", LOGINS),

@@ -49,8 +49,8 @@ struct Differences {
     /// The backend has its own rules for the waiters of a client that has missed a claim. It also
     /// treats a revoked reservation as unclaimed.
     has_own_claim_rules: bool,
-    /// A lease has no expiry and no cooldown. The client learns of a change with a delay, and
-    /// forgets a lease after its release.
+    /// A lease has no expiry and no cooldown. The client sees a change with a delay, and forgets a
+    /// lease after its release.
     uses_sessions: bool,
 }
 
@@ -428,7 +428,7 @@ impl Run<'_> {
         newer.any(|t| !released.contains(t) && !self.is_held(lock, *t))
     }
 
-    /// Gives a client with a session time to learn of a change. Returns false if waiting is useless.
+    /// Gives a client with a session time to see a change. Returns false if waiting is useless.
     async fn wait_for_session(&self, start: std::time::Instant) -> bool {
         tokio::time::sleep(ms(1)).await;
         self.differences.uses_sessions && start.elapsed() < HANG_TIMEOUT / 2

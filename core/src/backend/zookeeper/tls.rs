@@ -1,5 +1,5 @@
-//! TLS options: the trusted authorities and the client's certificate. The server's certificate and
-//! host name are always checked.
+//! TLS options: the CA certificates and the client's certificate. The server's certificate and host
+//! name are always checked.
 
 use std::path::Path;
 

@@ -9,14 +9,14 @@ use crate::error::{Error, ErrorKind, Result};
 /// Match on this name in the error message, because error codes differ between database drivers.
 pub const CONSTRAINT_NAME: &str = "fencelock_lock_lost";
 
-/// The description of an error from a database driver. Fill in as much as the driver tells.
+/// The description of an error from a database driver. Fill in as much as the driver provides.
 #[derive(Clone, Debug, Default)]
 pub struct DatabaseError {
-    /// The five characters of the SQLSTATE. PostgreSQL needs them.
+    /// The five-character SQLSTATE, which is required for PostgreSQL.
     pub sqlstate: Option<String>,
-    /// The database's own error number. MySQL, MariaDB, H2 and MongoDB need it.
+    /// The vendor error code, which is required for MySQL, MariaDB, H2 and MongoDB.
     pub code: Option<i64>,
-    /// The message, with those of its causes. SQLite needs it.
+    /// The message, including those of its causes, which is required for SQLite.
     pub message: String,
 }
 
@@ -111,15 +111,15 @@ impl Cause {
 /// [`Fence::error`](crate::fence::Fence::error).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// The pool gave no connection in time: `Timeout`.
+    /// The pool didn't provide a connection in time: `Timeout`.
     PoolTimeout,
-    /// The connection commits each statement separately: `InvalidArgument`.
+    /// The connection is in autocommit mode: `InvalidArgument`.
     Autocommit,
     /// An open transaction reads from a snapshot that is older than the lock: `InvalidArgument`.
     Snapshot,
     /// The fenced transaction ended before the work did: `Unfenced`.
     Ended,
-    /// The connection leads to a replica, or its transaction is read-only: `Unfenced`.
+    /// The connection is to a replica, or its transaction is read-only: `Unfenced`.
     ReadOnly,
 }
 
@@ -172,7 +172,7 @@ impl Entry {
         )
     }
 
-    /// Ends a procedure after a failure that no retry can mend.
+    /// Ends a procedure after a failure that no retry can fix.
     pub(super) fn give_up(&self, cause: Cause, dialect: Dialect) -> Result<Action> {
         Err(match cause {
             Cause::TableMissing => {

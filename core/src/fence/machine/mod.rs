@@ -32,14 +32,14 @@ const MIN_POOL_TIMEOUT: Duration = Duration::from_secs(1);
 /// The options of a fenced transaction.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Options {
-    /// The limit for the whole entry: the waits for the lock, for a connection and at the fence
-    /// row. It doesn't limit your work.
+    /// The total timeout for the waits for the lock, for a connection and for the fence row. It
+    /// doesn't limit your work.
     ///
-    /// `None` waits forever, except where fencelock can't see whether you block yourself. So a wait
-    /// at the row ends after 30 s on SQLite and H2, and in a joined transaction of MySQL.
+    /// `None` waits forever, except where fencelock can't see whether you are blocking yourself: on
+    /// SQLite and H2, and in a joined MySQL transaction, a wait for the row ends after 30 s.
     pub timeout: Option<Duration>,
-    /// Ends the database session of a holder with a lower token, once this holder has waited a
-    /// second at the fence row. Only PostgreSQL, MySQL and MariaDB support this.
+    /// Terminates the database session of a holder with a lower token, once this holder has waited
+    /// a second at the fence row. Only PostgreSQL, MySQL and MariaDB support this.
     pub evict_stale: bool,
 }
 
@@ -62,14 +62,16 @@ impl Start {
     }
 }
 
-/// The next thing to do. After an error instead of an action, roll back and release the lock.
+/// The next step for the caller. If you get an error instead of an action, roll back and release
+/// the lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Run this statement in the transaction, and report its result.
     Execute(Statement),
     /// The procedure has succeeded.
     Done,
-    /// Roll back and give the connection back. Then begin again, and write the fence again.
+    /// Roll back and return the connection to the pool, then begin a new transaction and write the
+    /// fence again.
     Retry {
         /// The time to sleep before you begin again.
         delay: Duration,

@@ -27,8 +27,8 @@ pub enum Dialect {
     H2,
     /// A replica set of MongoDB 4.4 or later. Its statements are commands in JSON.
     ///
-    /// The server doesn't tell if a command ran in a transaction. So check that your session is in
-    /// the same transaction before the fence and before the commit.
+    /// The server doesn't report whether a command ran in a transaction, so check that your session
+    /// is in the same transaction before the fence and before the commit.
     Mongodb,
 }
 
@@ -127,14 +127,14 @@ pub struct Statement {
 }
 
 impl Statement {
-    /// Returns the text, with `?` for each value. It contains no other `?`, and no `%` or `:`.
+    /// Returns the SQL, with `?` for each value. It contains no other `?`, and no `%` or `:`.
     ///
     /// For MongoDB, returns a command in plain JSON, which has no values.
     pub fn sql(&self) -> &str {
         &self.sql
     }
 
-    /// Returns the text with PostgreSQL's placeholders: `$1`, `$2` and so on.
+    /// Returns the SQL with PostgreSQL's placeholders: `$1`, `$2` and so on.
     pub fn numbered_sql(&self) -> String {
         let parts = self.sql.split('?').enumerate();
         parts.map(|(n, part)| if n == 0 { part.into() } else { format!("${n}{part}") }).collect()

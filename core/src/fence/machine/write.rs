@@ -14,10 +14,10 @@ use crate::protocol::owner::OwnerId;
 const SLICE: Duration = Duration::from_secs(1);
 /// The shortest wait that counts as one. PostgreSQL would take 0 for no limit at all.
 const MIN_SLICE: Duration = Duration::from_millis(10);
-/// The time for which a call without a timeout retries a failure that may never go away.
+/// How long a call without a timeout retries a failure that may never go away.
 const RETRY_BUDGET: Duration = Duration::from_secs(5);
-/// The time for which a call without a timeout waits for a session that it can't look up. That
-/// session may be the caller's own, which would never end.
+/// How long a call without a timeout waits for a session that it can't look up. That session may be
+/// the caller's own, which would never end.
 const UNKNOWN_BLOCKER_BUDGET: Duration = Duration::from_secs(30);
 const MIN_BACKOFF: Duration = Duration::from_millis(10);
 const MAX_BACKOFF: Duration = Duration::from_millis(500);
@@ -235,7 +235,7 @@ impl Writer<'_> {
         }
     }
 
-    /// Finds the session that holds a row. Then fails, evicts that session, or lets the wait go on.
+    /// Finds the session that holds a row. Then fails, evicts that session, or keeps waiting.
     async fn handle_blocker(&mut self, row: usize) -> Result<(), Stop> {
         let blocker = self.find_blocker(row).await?;
         let Moment { now, is_held } = self.port.moment();

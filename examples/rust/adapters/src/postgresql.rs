@@ -27,7 +27,7 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Error};
 
-/// A connection of tokio-postgres, as the target of a fenced transaction. It is cheap to clone.
+/// A tokio-postgres connection for fenced transactions. It is cheap to clone.
 #[derive(Clone)]
 pub struct Postgresql(pub Arc<Mutex<Client>>);
 

@@ -23,7 +23,7 @@ use fencelock::fence::{DatabaseError, Dialect, Statement};
 use rusqlite::types::Value;
 use rusqlite::{Connection, Error, Result, Transaction, TransactionBehavior, params_from_iter};
 
-/// A connection of rusqlite, as the target of a fenced transaction.
+/// A rusqlite connection for fenced transactions.
 pub struct Sqlite<'a>(pub &'a Connection);
 
 impl<'a> Adapter for Sqlite<'a> {

@@ -17,9 +17,10 @@ use crate::protocol::timing::Validity;
 use crate::runtime::clock::{Instant, sleep};
 use crate::token::Token;
 
-/// The time that an undecided round waits for a slow minority. It grows with each round of a try.
+/// The time that an undecided round waits for a slow minority. It grows with each round of a
+/// `try_acquire`.
 const GRACE: Duration = Duration::from_millis(20);
-/// The most rounds in which a try resolves a split vote.
+/// The maximum number of rounds in which `try_acquire` resolves a split vote.
 const MAX_ROUNDS: u32 = 5;
 const MIN_BACKOFF: Duration = Duration::from_millis(10);
 /// The limits for the random part of a backoff.
@@ -121,8 +122,9 @@ impl Attempt<'_> {
         self.round = round;
     }
 
-    /// Repeats a try's round while no caller has a majority. The try with the lowest owner id keeps
-    /// its votes, and the others give way. So one of several tries on a free lock wins.
+    /// Repeats the round of a `try_acquire` while no caller has a majority. The caller with the
+    /// lowest owner id keeps its votes and the others back off, so that one of them wins a free
+    /// lock.
     async fn resolve_split_vote(&mut self) {
         let own_value = format!("fl1:{}", self.waiter.owner).into_bytes();
         let (start, deadline) = (Instant::now(), self.wait.deadline);

@@ -26,8 +26,7 @@ const REPLY_TIMEOUT: Duration = Duration::from_millis(500);
 /// The timeout for confirming that an open connection still leads to the primary. It is shorter
 /// than `REPLY_TIMEOUT`, so that an exiting process still has time to release its locks.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(300);
-/// The time for which a confirmation of the primary stays valid, measured from the start of the
-/// query.
+/// How long a confirmation of the primary stays valid, measured from the start of the query.
 pub(crate) const PRIMARY_CACHE_TTL: Duration = Duration::from_millis(100);
 
 /// The sentinels that monitor one service.

@@ -1,5 +1,5 @@
-//! TLS in WebAssembly. The host does the handshake, and checks the certificate with its own
-//! authorities.
+//! TLS in WebAssembly. The host does the handshake, and checks the certificate with its own CA
+//! certificates.
 
 use std::io;
 use std::time::Duration;

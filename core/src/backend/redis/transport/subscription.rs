@@ -43,8 +43,8 @@ const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
 /// long as the client.
 ///
 /// It sends no pings, so an idle client costs the server no commands. Instead, TCP keepalive probes
-/// the connection. If a waiter learns of a handover by polling instead of by message, fencelock
-/// tests the connection by subscribing again. A lost message delays a waiter by one poll interval.
+/// the connection. If a waiter detects a handover by polling instead of by message, fencelock tests
+/// the connection by subscribing again. A lost message delays a waiter by one poll interval.
 ///
 /// If the server rejects SUBSCRIBE or PUBLISH, the waiters poll quickly instead.
 pub(crate) struct Subscription {

@@ -1,4 +1,4 @@
-//! TLS: the trusted authorities, the client certificate, and the errors of the handshake.
+//! TLS: the CA certificates, the client certificate, and the errors of the handshake.
 
 use std::io;
 use std::path::Path;
@@ -132,7 +132,7 @@ fn load_config(
     }
 }
 
-/// Returns the authorities in `tls_ca`, and all its certificates.
+/// Returns the trusted CAs in `tls_ca`, and all its certificates.
 fn load_private_roots(ca: &Path) -> Result<(RootCertStore, Vec<CertificateDer<'static>>)> {
     let (mut roots, certificates) = (RootCertStore::empty(), load_certificates("tls_ca", ca)?);
     for certificate in certificates.iter().filter(|certificate| !is_leaf(certificate)) {

@@ -55,7 +55,7 @@ impl ServerCertVerifier for Verifier {
                 algorithms,
             )?;
         }
-        // The check of the chain applies an authority's name constraints only to alternative names.
+        // The check of the chain applies a CA's name constraints only to alternative names.
         let allows_common_name = || {
             !self.private.is_empty()
                 && self.roots.roots.iter().all(|root| root.name_constraints.is_none())

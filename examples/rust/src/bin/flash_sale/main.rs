@@ -1,4 +1,4 @@
-//! Sells out a product four times, to show what a lock prevents, and what only the fence prevents.
+//! Sells out a product four times, to compare no lock, a plain lock and the fence.
 
 mod sale;
 mod shop;

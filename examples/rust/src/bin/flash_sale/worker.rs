@@ -75,13 +75,13 @@ fn buy(
     let stock = shop.transaction(fence, stock)?;
     if stock > 0 {
         pay()?;
-        // With the fence, this fails with `Lost` if another worker has been in between.
+        // With the fence, this fails with `Lost` if a newer holder has written its token.
         shop.transaction(fence, |transaction| sell(transaction, stock - 1))?;
     }
     Ok(stock > 0)
 }
 
-/// Returns true if the worker has lost its lock, and can start again. Returns any other error.
+/// Returns true if the worker has lost its lock and can retry. Propagates any other error.
 fn retry_if_lost(error: AnyError, client: &Client) -> Result<bool, AnyError> {
     match error.downcast_ref::<fencelock::Error>().map(fencelock::Error::kind) {
         Some(ErrorKind::Lost) => Ok(true),
@@ -91,7 +91,7 @@ fn retry_if_lost(error: AnyError, client: &Client) -> Result<bool, AnyError> {
     }
 }
 
-/// Stands for the work between reading the stock and writing it.
+/// Simulates the work between reading the stock and writing it.
 fn pay() -> Result<(), AnyError> {
     thread::sleep(Duration::from_millis(1));
     Ok(())

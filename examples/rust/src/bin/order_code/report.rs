@@ -1,4 +1,4 @@
-//! The report of a run: the codes, and whether they all differ.
+//! The report of a run: the codes, and whether they are unique.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -10,7 +10,7 @@ use crate::worker::Draw;
 pub(crate) struct Report {
     backend: String,
     locked: bool,
-    /// Sorted by the grants of the lock. Without a lock, sorted by the codes.
+    /// Sorted in the order of acquisition, or by code if there is no lock.
     draws: Vec<Draw>,
 }
 
@@ -24,12 +24,13 @@ impl Report {
         self.draws.iter().map(|draw| draw.code).collect::<BTreeSet<_>>().len()
     }
 
-    /// Returns true if each grant gave a greater code than the one before.
+    /// Returns true if each holder drew a greater code than the previous holder.
     fn codes_rise(&self) -> bool {
         self.draws.is_sorted_by(|a, b| a.token < b.token && a.code < b.code)
     }
 
-    /// Returns true if all codes differ and rise. Without the lock, duplicates are expected.
+    /// Returns true if the codes are unique and increasing. Without the lock, duplicates are
+    /// expected.
     pub(crate) fn is_correct(&self) -> bool {
         !self.locked || self.distinct_codes() == self.draws.len() && self.codes_rise()
     }

@@ -1,7 +1,7 @@
 //! The sequence that all threads share: a file with the last code.
 //!
-//! It stands for a row of a database, or for a service that has only "read" and "write". These
-//! steps are not atomic, so the threads need the lock.
+//! It stands in for a database row, or for a service that only offers "read" and "write". A read
+//! followed by a write isn't atomic, so the threads need the lock.
 
 use std::fmt;
 use std::fs::{self, File};
@@ -15,7 +15,7 @@ use time::OffsetDateTime;
 
 use crate::AnyError;
 
-/// The time to the database and back.
+/// The simulated round-trip latency of the database.
 const ROUND_TRIP_DELAY: Duration = Duration::from_micros(100);
 /// The number of codes in a day. They all have six digits.
 const MAX_NUMBER: u32 = 999_999;

@@ -34,8 +34,8 @@ pub(crate) fn draw(lock: Option<&Lock>, sequence: &Sequence) -> Result<Draw, Any
     // If the lease is lost after the last code was read, another thread may already be drawing the
     // next one. `check` then fails, and this thread writes nothing.
     let code = sequence.draw(|| Ok(lease.check()?))?;
-    // The code only counts now. If this fails, the lease was lost during the write. Another thread
-    // may have drawn the same code, so don't use it.
+    // Use the code only if the release succeeds. Otherwise the lease may have been lost during the
+    // write, and another thread may have drawn the same code.
     lease.release()?;
     Ok(Draw { code, token: Some(token), waited })
 }
