@@ -32,7 +32,8 @@ async fn ask_and_break(client: &Client, options: &Break) -> Result<Exit, CliErro
             Some(true) => {}
             Some(false) => return Ok(Exit::Code(CONFLICT)),
             None => {
-                let text = "there is no terminal to ask on; --yes breaks the lock without asking";
+                let text =
+                    "no terminal for a confirmation; use --yes to break the lock without asking";
                 return Err(CliError::new(USAGE, text));
             }
         }

@@ -30,7 +30,8 @@ pub(crate) fn url(option: Option<String>) -> Result<String, CliError> {
     if url.get(..7).is_some_and(|scheme| scheme.eq_ignore_ascii_case("memory:")) {
         return Err(CliError::new(
             USAGE,
-            "memory: locks nothing here, as each command is a process of its own; use file:///dir",
+            "memory: only locks within one process, and each command is a separate process; use \
+             file:///dir",
         ));
     }
     Ok(url)

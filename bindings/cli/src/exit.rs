@@ -34,15 +34,16 @@ pub(crate) const RUN_EXIT_CODES: &[(&str, &str)] = &[
 pub(crate) const COMMON_EXIT_CODES: &[(&str, &str)] = &[
     (
         "1",
-        "the lock is taken: with -n, or after -w SECS (-E sets another code); break: the lock was free; doctor: locks can be lost",
+        "the lock is held: with -n, or after -w SECS (-E sets another code); break: the lock was \
+         free; doctor: locks can be lost",
     ),
-    ("64", "an option, a name or the URL is not allowed"),
-    ("65", "other data has the key of the lock; fencelock left it untouched"),
-    ("69", "the server does not reply, or cannot serve locks now"),
+    ("64", "invalid option, lock name or URL"),
+    ("65", "the lock's key contains other data, which fencelock left untouched"),
+    ("69", "the server is unreachable, or cannot currently serve locks"),
     ("70", "a bug in fencelock"),
     ("71", "a system call failed, such as starting a process"),
     ("77", "the server rejected the credentials, or a permission is missing"),
-    ("78", "a server, URL scheme or stored layout that this version cannot use"),
+    ("78", "this version doesn't support the server, URL scheme or stored format"),
     ("128 + n", "signal n ended fencelock while it waited; nothing was left behind"),
 ];
 

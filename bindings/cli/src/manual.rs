@@ -13,24 +13,25 @@ use crate::output;
 const ENVIRONMENT: &[(&str, &str)] = &[
     (
         "FENCELOCK_URL",
-        "The URL of the locks, unless --url is given. Use it for a URL with a password: \
-         all users of the machine can see a command line.",
+        "The backend URL, unless --url is given. Use it for a URL with a password, because all \
+         users of the machine can see a command line.",
     ),
     (
         "FENCELOCK_USERNAME, FENCELOCK_PASSWORD",
-        "The login for the server, which replaces the one in the URL and needs no percent-encoding.",
+        "The credentials for the server, which override those in the URL and need no \
+         percent-encoding.",
     ),
-    ("FENCELOCK_NAME", "Set for the command of run: the name of the lock."),
+    ("FENCELOCK_NAME", "The name of the lock, which run passes to its command."),
     (
         "FENCELOCK_TOKEN",
-        "Set for the command of run: the fencing token, greater than that of every earlier holder.",
+        "The fencing token, which run passes to its command. It exceeds all earlier tokens.",
     ),
 ];
 
 const PROCESSES: &[(&str, &str)] = &[
     (
         "Standard input, output and error",
-        "are passed on as they are, and no descriptor of fencelock is.",
+        "are inherited by the command, but fencelock's own file descriptors are not.",
     ),
     (
         "Signals",
@@ -49,8 +50,8 @@ const PROCESSES: &[(&str, &str)] = &[
     ),
     (
         "Without one (cron, services, containers)",
-        "the command leads a process group of its own, so a signal for fencelock's group reaches \
-         the job once. A helper process (/bin/sh) kills the command's group if fencelock dies.",
+        "the command runs in its own process group, so a signal for fencelock's group reaches the \
+         job once. A helper process (/bin/sh) kills the command's group if fencelock dies.",
     ),
     (
         "When the lock is lost",
@@ -65,13 +66,13 @@ const PROCESSES: &[(&str, &str)] = &[
     (
         "When fencelock or its process group is killed (KILL)",
         "the command and its process group are killed too. On a terminal, a KILL for fencelock \
-         alone only kills the command (Linux; not one that gains privileges). The lock is free at \
-         once if it is kept in files, else after the ttl.",
+         alone only kills the command (Linux; not one that gains privileges). The lock is freed \
+         immediately with file:, and otherwise when its ttl expires.",
     ),
     (
         "On Windows",
-        "the command and what it started run in a job object. They are terminated at once when the \
-         lock is lost or fencelock is killed. The console sends Ctrl-C to all of them.",
+        "the command and its descendants run in a job object, and are terminated immediately when \
+         the lock is lost or fencelock is killed. The console sends Ctrl-C to all of them.",
     ),
 ];
 
@@ -82,11 +83,12 @@ const EXAMPLES: &[(&str, &str)] = &[
     ),
     (
         "fencelock run -n nightly -- ./backup",
-        "with FENCELOCK_URL set: skip this one if the last is still running",
+        "with FENCELOCK_URL set: skip this backup if the previous one is still running",
     ),
     (
         "FENCELOCK_URL=redis://db/ fencelock run -w 10 -E 99 nightly -- ./backup",
-        "one backup of all hosts at a time; exit code 99 if the lock is not free within ten seconds",
+        "one backup at a time across all hosts; exit code 99 if the lock is not free within ten \
+         seconds",
     ),
     ("fencelock ls 'nightly*'", "the locks in use, with their holders"),
 ];

@@ -14,16 +14,15 @@ use crate::time;
 
 /// Run a command while holding a distributed lock, and manage locks.
 ///
-/// Redis, MongoDB or ZooKeeper keep the lock for processes on any host. Files keep it for the
-/// processes of one machine.
+/// Use Redis, MongoDB or ZooKeeper to lock across hosts, or files to lock on one machine.
 #[derive(Parser)]
 #[command(name = "fencelock", version, after_help = exit_code_help(&[COMMON_EXIT_CODES]), after_long_help = exit_code_help(&[COMMON_EXIT_CODES]))]
 pub(crate) struct Options {
-    /// URL of the locks: redis://host/, mongodb://host/, zookeeper://host/, file:///dir
+    /// Backend URL: redis://host/, mongodb://host/, zookeeper://host/, file:///dir
     ///
-    /// The default is the environment variable FENCELOCK_URL. One of the two is required. All users
-    /// of the machine can see a command line, so a password belongs in FENCELOCK_URL, or without
-    /// percent-encoding in FENCELOCK_PASSWORD, next to FENCELOCK_USERNAME.
+    /// Required unless the environment variable FENCELOCK_URL is set. All users of the machine can
+    /// see a command line, so a password belongs in FENCELOCK_URL, or without percent-encoding in
+    /// FENCELOCK_PASSWORD, next to FENCELOCK_USERNAME.
     #[arg(long, global = true, value_name = "URL")]
     pub(crate) url: Option<String>,
 
@@ -36,52 +35,52 @@ pub(crate) enum Command {
     /// Run a command while holding the lock
     ///
     /// The command gets the lock's name in FENCELOCK_NAME, and the fencing token in
-    /// FENCELOCK_TOKEN. Your database can reject tokens lower than the highest it has seen. It is
-    /// then safe even from a command that was stopped and continues after its lock was lost.
-    /// fencelock renews the lock while the command runs, and releases it when the command ends.
-    /// After a normal end, processes that the command left in the background don't keep the lock.
+    /// FENCELOCK_TOKEN. If your database rejects tokens lower than the highest it has seen, it is
+    /// safe even from a paused command that resumes after losing its lock. fencelock renews the
+    /// lock while the command runs, and releases it when the command ends. After a normal exit,
+    /// processes that the command left in the background don't keep the lock.
     ///
     /// fencelock forwards TERM, INT, HUP and QUIT, and keeps the lock while the job winds down. It
-    /// waits for the command, and then up to --grace for the processes that the command started.
-    /// It kills the remaining processes before it releases the lock.
+    /// waits for the command, and then up to --grace for the processes that the command started,
+    /// and kills any that remain before it releases the lock.
     ///
     /// If the lock is lost, the command and all processes that it started get TERM, and KILL after
     /// --grace.
     Run(Run),
-    /// List the locks that are held or waited for
+    /// List the locks that have holders or waiters
     Ls(Ls),
     /// Show the holders and waiters of a lock
     Inspect(Inspect),
-    /// End the lease that holds a lock
+    /// Force-release a lock
     ///
     /// The holder finds out at its next renewal, within a third of its ttl. Until then, two
     /// programs may believe that they hold the lock. Use this command only in emergencies.
     Break(Break),
     /// Wait until a lock is free
     ///
-    /// The command queues like every other waiter, and releases the lock as soon as it gets it.
-    /// By then, all earlier waiters on the server are done. A later waiter may already hold the
-    /// lock. A program with many waiters sends only its first few to the server.
+    /// fencelock queues like any other waiter, and releases the lock as soon as it gets it. By
+    /// then, all waiters that the server had queued earlier are done, but a later waiter may
+    /// already hold the lock. A program with many waiters queues only its first few on the server.
     Wait(Wait),
     /// Watch the holders and waiters of all locks
     Top(Top),
-    /// Show the guarantees of a server, and how to get more
+    /// Check whether a server's settings are safe for locks, and suggest fixes
     ///
     /// Checks persistence, memory limits, replicas, clocks and sessions, as far as the server
     /// reveals them. The exit code is 1 if locks can be lost.
     Doctor {
-        /// URL of the locks. The default is --url or FENCELOCK_URL
+        /// Backend URL. The default is --url or FENCELOCK_URL
         #[arg(value_name = "URL")]
         of: Option<String>,
 
         #[command(flatten)]
         format: OutputFormat,
     },
-    /// Print the table that transactions under a lock need in your database
+    /// Print the statement that creates the fence table in your database
     ///
-    /// Add the statement to your migrations. Each lock has a row in this table, and each
-    /// transaction under the lock writes that row first. Other holders then wait for the commit.
-    /// For MongoDB, the statement is for mongosh, and creates a collection.
+    /// Add the statement to your migrations. Each fenced transaction first writes its lock's row in
+    /// this table, so that other holders wait for its commit. For MongoDB, the statement is for
+    /// mongosh, and creates a collection.
     Fence {
         /// postgresql, mysql (also for MariaDB), sqlite, h2 or mongodb
         database: String,
@@ -91,7 +90,7 @@ pub(crate) enum Command {
         /// Name of the shell
         shell: Shell,
     },
-    /// Print a page of the manual, in roff
+    /// Print a man page, in roff format
     Man {
         /// Command to describe. The default is fencelock itself
         command: Option<String>,
@@ -106,7 +105,7 @@ pub(crate) struct WaitOptions {
     nonblock: bool,
 
     /// Fail if the lock is not acquired within SECS. 0.5 is half a second, and 0 is the same as -n.
-    /// The wait begins after connecting, so an unreachable server fails the start with exit code 69
+    /// The wait begins after connecting, so an unreachable server still fails with exit code 69
     #[arg(short, long, visible_alias = "timeout", value_name = "SECS", value_parser = time::parse, allow_hyphen_values = true)]
     wait: Option<Duration>,
 
@@ -137,16 +136,16 @@ pub(crate) struct Run {
     #[arg(long, value_name = "TIME", value_parser = time::parse, allow_hyphen_values = true)]
     max_hold: Option<Duration>,
 
-    /// Keep the lock taken for at least this long, counted from the start. So a job that all hosts
-    /// start at the same time runs once, even if it is short or fails
+    /// Keep the lock for at least this long after acquiring it, so that a job that all hosts start
+    /// at the same time runs only once, even if it is short or fails
     #[arg(long, value_name = "TIME", value_parser = time::parse, allow_hyphen_values = true)]
     min_hold: Option<Duration>,
 
-    /// Share the lock with other commands that use -s, as a reader
+    /// Take a shared (read) lock, which other commands with -s can hold at the same time
     #[arg(short, long, overrides_with = "exclusive")]
     shared: bool,
 
-    /// Hold the lock alone. This is the default
+    /// Take an exclusive lock. This is the default
     #[arg(short = 'x', short_alias = 'e', long, overrides_with = "shared")]
     exclusive: bool,
 
@@ -154,9 +153,9 @@ pub(crate) struct Run {
     #[arg(long, value_name = "N", conflicts_with_all = ["shared", "exclusive"])]
     limit: Option<u32>,
 
-    /// Time until KILL, for the processes that outlive a signalled command, and for the whole job
-    /// when the lock is lost. After a loss, another program may hold the lock during this time, and
-    /// only the token protects your data
+    /// Grace period before KILL, for the processes that outlive a signalled command, and for the
+    /// whole job when the lock is lost. After a loss, another program may hold the lock during this
+    /// time, and only the token protects your data
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = time::parse, allow_hyphen_values = true)]
     pub(crate) grace: Duration,
 
@@ -182,9 +181,10 @@ impl Run {
             _ => &self.command,
         };
         match argv.first() {
-            Some(first) if first == "-c" || first == "--command" => {
-                Err(CliError::new(USAGE, "flock's -c doesn't exist; write NAME -- sh -c 'COMMAND'"))
-            }
+            Some(first) if first == "-c" || first == "--command" => Err(CliError::new(
+                USAGE,
+                "flock's -c isn't supported; write NAME -- sh -c 'COMMAND'",
+            )),
             Some(first) if first.as_encoded_bytes().starts_with(b"-") => {
                 let first = first.to_string_lossy();
                 let text = format!("{first:?} is where the command begins; options go before NAME");
@@ -208,7 +208,7 @@ impl Run {
 #[derive(Args)]
 #[command(args_override_self = true, after_help = exit_code_help(&[COMMON_EXIT_CODES]), after_long_help = exit_code_help(&[COMMON_EXIT_CODES]))]
 pub(crate) struct Ls {
-    /// Pattern for the names: * is any text, ? is one character, [a-z] is one of these characters
+    /// Glob pattern for lock names: * matches any text, ? one character, and [a-z] a range
     pub(crate) pattern: Option<String>,
 
     #[command(flatten)]
@@ -254,7 +254,7 @@ pub(crate) struct Wait {
 
 #[derive(Args)]
 pub(crate) struct Top {
-    /// Time between two updates
+    /// Refresh interval
     #[arg(long, value_name = "TIME", default_value = "1s", value_parser = time::parse)]
     pub(crate) every: Duration,
 
@@ -268,7 +268,7 @@ pub(crate) struct Top {
 
 #[derive(Args)]
 pub(crate) struct OutputFormat {
-    /// Print JSON, for programs
+    /// Print machine-readable JSON
     #[arg(long)]
     pub(crate) json: bool,
 }

@@ -241,7 +241,7 @@ impl TopScreen {
         let keys = match &self.error {
             Some(error) => line(escape(error)).red(),
             None if self.is_typing => Line::from(format!("/{}_", escape(&self.filter))),
-            None => Line::from("q quit   / filter   ↑↓ Enter one lock   Esc back").dim(),
+            None => Line::from("q quit   / filter   ↑↓ Enter details   Esc back").dim(),
         };
         frame.render_widget(keys, foot);
     }
@@ -251,7 +251,7 @@ impl TopScreen {
         let waiting: usize = self.locks.iter().map(|lock| lock.queue.len()).sum();
         let filter = match self.filter.as_str() {
             "" => String::new(),
-            filter => format!(", only those with {:?}", escape(filter)),
+            filter => format!(", filtered by {:?}", escape(filter)),
         };
         format!("{held} locks held, {waiting} waiting{filter}")
     }

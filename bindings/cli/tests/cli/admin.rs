@@ -179,10 +179,7 @@ fn doctor_prints_the_guarantees_and_fails_if_locks_can_be_lost() {
     let redis = Fixture::server("REDIS");
     let finished = fixture.run(&["doctor", &redis.url]);
     assert!(finished.code() == 1 && finished.output.contains("risk     restart "), "{finished:?}");
-    assert!(
-        finished.output.contains("For more: redis-cli CONFIG SET appendonly yes"),
-        "{finished:?}"
-    );
+    assert!(finished.output.contains("Fix: redis-cli CONFIG SET appendonly yes"), "{finished:?}");
     let finished = redis.run(&["doctor", "--json"]);
     let found: Value = serde_json::from_str(&finished.output).unwrap();
     assert_eq!((&found[0]["subject"], &found[0]["safety"]), (&json!("restart"), &json!("risk")));
