@@ -124,7 +124,7 @@ impl Client {
 
 /// The blocking form of [`crate::Lock`]. It is cheap to clone.
 #[derive(Clone, Debug)]
-#[must_use = "a lock holds nothing before it is acquired"]
+#[must_use = "creating a lock doesn't acquire it"]
 pub struct Lock(crate::Lock);
 
 impl Lock {
@@ -205,7 +205,7 @@ impl Lock {
 
 /// The blocking form of [`crate::Lease`]. Dropping it releases the lock in the background.
 #[derive(Debug)]
-#[must_use = "a lease that is dropped is released"]
+#[must_use = "dropping a lease releases the lock"]
 pub struct Lease(crate::Lease);
 
 impl Lease {

@@ -240,7 +240,7 @@ impl Error {
     pub(crate) fn lost(name: &Name) -> Self {
         Error::new(
             ErrorKind::Lost,
-            "the lease is lost; others may hold the lock now, so stop what it protects",
+            "the lease is lost; others may hold the lock now, so stop the work that it protects",
         )
         .for_lock(name)
     }

@@ -25,7 +25,7 @@ use crate::token::Token;
 ///
 /// A lease can't stop your code between a check and the next write. Pass the [fencing
 /// token](Lease::token) along with the write.
-#[must_use = "a lease that is dropped is released"]
+#[must_use = "dropping a lease releases the lock"]
 pub struct Lease(LeaseGuard);
 
 impl Lease {

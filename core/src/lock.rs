@@ -20,7 +20,7 @@ use crate::runtime::engine::Engine;
 ///
 /// A lock is cheap to clone and to share, and tasks that share one still exclude each other.
 #[derive(Clone)]
-#[must_use = "a lock holds nothing before it is acquired"]
+#[must_use = "creating a lock doesn't acquire it"]
 pub struct Lock {
     handle: Arc<ClientHandle>,
     spec: Arc<LockSpec>,

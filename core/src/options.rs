@@ -192,7 +192,7 @@ impl LockOptions {
         self.min_hold = settings.check_min_hold(self.min_hold)?;
         match self.limit {
             Some(_) if self.is_shared => {
-                return Err(Error::invalid("a lock is shared or has a limit, not both"));
+                return Err(Error::invalid("shared and limit can't be combined"));
             }
             Some(limit) if !(1..=MAX_LIMIT).contains(&limit) => {
                 return Err(Error::invalid(format!("limit is {limit}; expected 1 to 1,000,000")));

@@ -152,7 +152,8 @@ class LossSignal {
 
   abort() {
     if (this.signal.aborted) return
-    const what = 'the lease is lost; others may hold the lock now, so stop what it protects'
+    const what =
+      'the lease is lost; others may hold the lock now, so stop the work that it protects'
     this.#controller.abort(new LockLostError(`lock ${JSON.stringify(this.#name)}: ${what}`))
   }
 }

@@ -53,7 +53,7 @@ test('a panic in native code is an INTERNAL error, and the process lives', async
   assert.equal(await client.lock('a').using(() => 7), 7)
   await client.close()
   process.off('warning', listen)
-  for (const warning of warnings) assert.match(warning, /a fault of fencelock/)
+  for (const warning of warnings) assert.match(warning, /bug in fencelock/)
 })
 
 test('the stack of an error shows the awaiting function', async () => {

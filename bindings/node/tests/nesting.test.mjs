@@ -190,7 +190,7 @@ test("a second target on an empty pool doesn't wait forever", { skip: SLOW }, as
   const { url, dialect, client, lock } = await shop(t, 'postgresql')
   const pool = openPool(url, 1)
   const body = () => client.lock('b').transaction(plainAdapter({ pool, dialect }), notEntered)
-  await assert.rejects(lock.transaction(pool, body), /the pool gave no connection/)
+  await assert.rejects(lock.transaction(pool, body), /no connection was available/)
   await pool.end()
 })
 

@@ -171,7 +171,10 @@ test("g11: Drizzle's transaction on a pool's connection is reported as a commit"
   const { lock, pool, sell } = await openShop(t, 'Drizzle', 'PostgreSQL')
   const { drizzle } = await libraries.load('drizzle-orm/node-postgres')
   const body = (connection) => drizzle(connection).transaction(sell)
-  await assert.rejects(lock.transaction(pool, body), { ...UNFENCED, message: /may be stored/ })
+  await assert.rejects(lock.transaction(pool, body), {
+    ...UNFENCED,
+    message: /may have been committed/,
+  })
 })
 
 test("Drizzle's inner transaction is a savepoint under its adapter", { skip: SLOW }, async (t) => {

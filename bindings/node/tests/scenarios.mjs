@@ -146,7 +146,8 @@ export async function runScenarios(t, shop) {
       const [found, error] = await outcome(scenario, await prepare(t, shop))
       assert.equal(found, expected, error?.stack)
       // Only a body that has committed by itself can oversell, and its error says so.
-      if (!/may be stored/.test(error?.message)) assert.ok((await shop.product()).sold <= 1)
+      if (!/may have been committed/.test(error?.message))
+        assert.ok((await shop.product()).sold <= 1)
     })
   }
   if (['sqlite', 'mongodb'].includes(shop.dialect)) return

@@ -74,7 +74,7 @@ onEachDatabase('g4: a holder that was overtaken writes nothing', async (found) =
   await late.transaction(pool, () => {})
   // A lease that hasn't noticed its loss is only stopped by the higher token.
   await pool.query('UPDATE fencelock_fence SET token = token + 1')
-  const overtaken = { name: 'LockLostError', message: /another holder has been/ }
+  const overtaken = { name: 'LockLostError', message: /another holder has written/ }
   await assert.rejects(late.transaction(pool, notEntered), overtaken)
   await client.forceRelease(lock.name)
   await assert.rejects(late.transaction(pool, notEntered), LockLostError)
@@ -190,7 +190,7 @@ for (const kind of ['pool', 'adapter']) {
     let runs = 0
     const body = () => runs++
 
-    const late = { name: 'LockTimeoutError', message: /the pool gave no connection/ }
+    const late = { name: 'LockTimeoutError', message: /no connection was available/ }
     await assert.rejects(lock.transaction(target, body, { timeout: 0 }), late)
     await assertReleased(lock)
 

@@ -118,7 +118,7 @@ def test_a_server_that_evicts_keys_causes_a_warning(
     server.config_set("maxmemory", "100mb")
     server.config_set("maxmemory-policy", "volatile-lru")
     with fencelock.connect(own_redis.url):
-        wait_until(lambda: "the server can delete locks that are held" in caplog.text)
+        wait_until(lambda: "the server can evict held locks" in caplog.text)
 
 
 @pytest.mark.parametrize("url", ["redis-sentinel://127.0.0.1:1/a", "valkey-cluster://127.0.0.1:1"])

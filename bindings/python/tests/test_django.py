@@ -171,7 +171,7 @@ def test_g11_work_after_a_raw_end_is_not_stored(
     lock: Lock, end: str, is_joined: bool, locks: Client
 ) -> None:
     outer = transaction.atomic() if is_joined else nullcontext()
-    with pytest.raises(Unfenced, match="may be stored"), outer, atomic(lock):
+    with pytest.raises(Unfenced, match="may have been committed"), outer, atomic(lock):
         execute(end)
         if connection.vendor == "mysql":  # mysqlclient has no status, so only a rival shows the end
             locks.force_release(lock.name)

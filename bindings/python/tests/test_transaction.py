@@ -251,7 +251,7 @@ def test_g4_a_lease_that_was_overtaken_writes_nothing(
                 db.execute(SELL)
         # A newer holder has been there, and the lease hasn't noticed.
         store.run(f"UPDATE fencelock_fence SET token = token + 1 WHERE name = '{name}'")
-        with pytest.raises(LockLost, match="another holder has been in the database"):
+        with pytest.raises(LockLost, match="another holder has written the fence"):
             lease.transaction(db).__enter__()
         assert lease.held
     assert store.run(STOCK) == 98
@@ -408,7 +408,10 @@ def test_a_second_commit_after_another_holder_is_unfenced(
         with client.lock(name).transaction(pool) as other:
             other.execute(SELL)
 
-    with pytest.raises(Unfenced, match="may be stored"), client.lock(name).transaction(db):
+    with (
+        pytest.raises(Unfenced, match="may have been committed"),
+        client.lock(name).transaction(db),
+    ):
         db.commit()
         client.force_release(name)
         with ThreadPoolExecutor(1) as thread:

@@ -298,12 +298,12 @@ def test_the_timeout_covers_the_wait_for_the_pool(client: Client, name: str, dsn
         async with asyncpg.create_pool(dsn, min_size=1, max_size=1) as pool, pool.acquire():
             await lock.transaction(pool).__aenter__()
 
-    with pytest.raises(LockTimeout, match="the pool gave no connection"):
+    with pytest.raises(LockTimeout, match="no connection was available"):
         asyncio.run(main())
     with (
         psycopg_pool.ConnectionPool(dsn, min_size=1, timeout=1000) as pool,
         pool.connection(),
-        pytest.raises(LockTimeout, match="the pool gave no connection"),
+        pytest.raises(LockTimeout, match="no connection was available"),
     ):
         lock.transaction(pool).__enter__()
     assert not lock.locked()

@@ -106,7 +106,7 @@ class Instance {
 
   /** Ends all calls and connections. The leases are lost, and end with their ttl on the server. */
   #fail(reason) {
-    const message = `a fault of fencelock has ended this client, please report it: ${reason}`
+    const message = `a bug in fencelock has ended this client, please report it: ${reason}`
     this.failure = { code: 'INTERNAL', message }
     for (const socket of this.#sockets.values()) socket?.destroy()
     this.#sockets.clear()

@@ -35,7 +35,8 @@ impl MemoryBackend {
             Arc::default()
         } else if name.contains(['/', '?']) {
             return Err(Error::invalid(
-                "a memory URL is memory: or memory:NAME, without slashes or options of its own",
+                "invalid memory URL; expected memory: or memory:NAME, without slashes or backend \
+                 options",
             ));
         } else {
             shared_namespace(name)

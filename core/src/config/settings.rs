@@ -333,11 +333,9 @@ impl Settings {
     /// Checks that the backend supports several leases of a name at the same time.
     pub(crate) fn check_multiple_holders_supported(&self) -> Result<()> {
         let reason = match self.backend_kind {
-            BackendKind::Quorum => {
-                "a majority of the servers can only tell one holder from all others"
-            }
+            BackendKind::Quorum => "a majority vote can only elect a single holder",
             BackendKind::ZooKeeper if self.node_layout == Some(NodeLayout::Plain) => {
-                "the names of the node layout \"plain\" have no room for a limit"
+                "node names in the layout \"plain\" can't encode a limit"
             }
             _ => return Ok(()),
         };

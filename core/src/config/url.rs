@@ -31,7 +31,9 @@ impl BackendUrl {
         if credentials(url).is_some_and(|text| text.contains(':') && text.contains(['/', '?', '#']))
         {
             return Err(Error::invalid(
-                "the URL has an @ after a /, ? or #; write these characters as %2F, %3F and %23 in a password, and @ as %40 in a path or an option, or use the option password",
+                "the URL has an @ after a /, ? or #; percent-encode these characters as %2F, %3F \
+                 and %23 in a password, and @ as %40 in a path or an option, or use the option \
+                 password",
             ));
         }
         let scheme = match scheme.to_ascii_lowercase() {

@@ -40,7 +40,7 @@ impl LockSpec {
         names.sort_unstable();
         names.dedup();
         let Some(name) = names.first() else {
-            return Err(Error::invalid("no name given; a lock has at least one"));
+            return Err(Error::invalid("no name given; a lock needs at least one"));
         };
         let options = options.validate(settings).map_err(|e| e.for_lock(name))?;
         Ok(LockSpec { names, options, resumes: None, counters: OnceLock::new() })

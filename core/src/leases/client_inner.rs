@@ -96,7 +96,7 @@ impl ClientInner {
         backend: Arc<dyn Backend>,
     ) -> Result<Arc<Self>> {
         let alarm = Alarm::new().map_err(|e| {
-            Error::new(ErrorKind::Internal, "the system can't make a timer").with_source(e)
+            Error::new(ErrorKind::Internal, "the system can't create a timer").with_source(e)
         })?;
         let request_slots =
             settings.backend_kind.request_slots().map(RequestSlots::new).transpose()?;
@@ -206,7 +206,7 @@ impl ClientInner {
                 Err(error) if error.kind() != ErrorKind::Closed => {
                     tracing::warn!(
                         %error,
-                        "cleanup failed; the backend drops the lease or waiter when its time is over"
+                        "cleanup failed; the backend drops the lease or waiter when it expires"
                     );
                 }
                 _ => {}
@@ -247,7 +247,7 @@ fn warn_if_failover_loses_locks(url: &BackendUrl, settings: &Settings) {
 /// Logs nothing if the server's settings can't be read.
 async fn warn_if_eviction_enabled(eviction: ReplyFuture<Option<Guarantee>>) {
     if let Ok(Some(Guarantee { text, remedy, .. })) = eviction.await {
-        tracing::warn!(detail = text, remedy, "the server can delete locks that are held");
+        tracing::warn!(detail = text, remedy, "the server can evict held locks");
     }
 }
 

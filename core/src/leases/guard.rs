@@ -72,7 +72,8 @@ impl LeaseGuard {
                 Err(self.error(ErrorKind::Lost, "the lease was released"))
             }
             LeaseState::Detached => {
-                Err(self.error(ErrorKind::Lost, "the lease was detached; resume its string"))
+                Err(self
+                    .error(ErrorKind::Lost, "the lease was detached; pass its string to resume"))
             }
         }
     }
@@ -146,7 +147,8 @@ impl LeaseGuard {
         let held = self.leases.find_lost().unwrap_or(self.leases.first());
         let Some(max_hold) = held.reached_max_hold() else { return Error::lost(&held.waiter.name) };
         let message = format!(
-            "the lease is lost because it reached its max_hold of {}; others may hold the lock now, so stop what it protects",
+            "the lease is lost because it reached its max_hold of {}; others may hold the lock \
+             now, so stop the work that it protects",
             HumanDuration(max_hold)
         );
         Error::new(ErrorKind::Lost, message).for_lock(&held.waiter.name)

@@ -65,7 +65,7 @@ impl LockSpec {
         let scope = scope(settings)?;
         // The message leaves out the text, which may be any secret that was passed by mistake.
         let detached = DetachedLease::decode(text).ok_or_else(|| {
-            Error::invalid("the string is no detached lease; pass the result of detach unchanged")
+            Error::invalid("the string isn't a detached lease; pass the result of detach unchanged")
         })?;
         if detached.scope != scope {
             let message = "the lease was detached with another backend, prefix or collection; connect both clients with the same ones";

@@ -49,7 +49,7 @@ pub(super) async fn run(
                 failures.iter().for_each(log_renewal_failure);
             },
             fired = alarm.sleep_until(next) => if let Err(error) = fired {
-                tracing::error!(%error, "the timer of the watchdog failed");
+                tracing::error!(%error, "the watchdog's timer failed");
                 sleep(TIMER_RETRY_DELAY).await;
             },
             () = registry.wake_watchdog.notified() => {}
@@ -82,7 +82,7 @@ fn log_renewal_failure(failure: &RenewalFailure) {
     held.record_renewal_failure();
     tracing::warn!(
         lock = %held.waiter.name, left_ms = time_left.as_millis() as u64, %error,
-        "renewal failed; it is tried again until the deadline"
+        "renewal failed; retrying until the deadline"
     );
 }
 

@@ -54,7 +54,7 @@ def test_g11_autocommit_and_a_commit_in_sql_are_rejected(
         with pytest.raises(InvalidArgument, match="Turn autocommit off"):
             async with lock.transaction(db.async_engine(driver, isolation_level="AUTOCOMMIT")):
                 pytest.fail("the body ran")
-        with pytest.raises(Unfenced, match="may be stored"):
+        with pytest.raises(Unfenced, match="may have been committed"):
             async with lock.transaction(db.async_engine(driver)) as connection:
                 await connection.execute(text("COMMIT"))
                 if driver == "asyncmy":  # its status is unreliable, so only a rival shows the end
@@ -173,7 +173,7 @@ def test_the_timeout_covers_the_wait_for_the_pool(lock: Lock, db: Database) -> N
         pool: Any = {"pool_size": 1, "max_overflow": 0, "pool_timeout": HANG_TIMEOUT}
         engine = db.async_engine(poolclass=AsyncAdaptedQueuePool, **pool)
         async with engine.connect():
-            with pytest.raises(LockTimeout, match="the pool gave no connection"):
+            with pytest.raises(LockTimeout, match="no connection was available"):
                 await lock.transaction(async_sessionmaker(engine), timeout=0.1).__aenter__()
         await engine.dispose()
 

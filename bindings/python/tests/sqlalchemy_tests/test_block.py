@@ -158,7 +158,10 @@ def test_g11_work_after_a_commit_below_sqlalchemy_is_not_stored(
     client: Client, lock: Lock, db: Database, driver: str, way: str
 ) -> None:
     sessions = sessionmaker(db.engine(driver))
-    with pytest.raises(Unfenced, match="may be stored"), lock.transaction(sessions) as session:
+    with (
+        pytest.raises(Unfenced, match="may have been committed"),
+        lock.transaction(sessions) as session,
+    ):
         session.execute(SELL)
         if way == "statement":
             session.execute(text("COMMIT"))
@@ -388,7 +391,7 @@ def test_nothing_is_raised_after_the_commit(name: str, db: Database, engine: Eng
 @pytest.mark.parametrize("make", [lambda engine: engine, sessionmaker])
 def test_the_timeout_of_the_pool_is_a_lock_timeout(lock: Lock, db: Database, make: Any) -> None:
     engine = db.engine(pool_size=1, max_overflow=0, pool_timeout=0.1)
-    with engine.connect(), pytest.raises(LockTimeout, match="the pool gave no connection"):
+    with engine.connect(), pytest.raises(LockTimeout, match="no connection was available"):
         lock.transaction(make(engine), timeout=0.1).__enter__()
 
 

@@ -27,7 +27,7 @@ pub async fn catch_async<T>(work: impl Future<Output = Result<T>>) -> Result<T> 
 pub fn log_panics() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
-        std::panic::set_hook(Box::new(|panic| tracing::error!("a fault of fencelock: {panic}")));
+        std::panic::set_hook(Box::new(|panic| tracing::error!("bug in fencelock: {panic}")));
     });
 }
 
@@ -37,7 +37,7 @@ fn to_error(panic: &(dyn Any + Send)) -> Error {
         .copied()
         .or_else(|| panic.downcast_ref::<String>().map(String::as_str))
         .unwrap_or("unknown");
-    Error::new(ErrorKind::Internal, format!("a fault of fencelock, please report it: {text}"))
+    Error::new(ErrorKind::Internal, format!("bug in fencelock, please report it: {text}"))
 }
 
 #[cfg(test)]

@@ -117,12 +117,12 @@ impl Drop for FileBackendInner {
 
 fn directory_from_url(url: &BackendUrl) -> Result<String> {
     let invalid = |reason: &str| {
-        Error::invalid(format!("the file URL {reason}; it has the form {}", system::URL_FORM))
+        Error::invalid(format!("the file URL {reason}; expected {}", system::URL_FORM))
     };
     let path = url.without_scheme().strip_prefix("//").and_then(system::absolute_path);
     let path = path.ok_or_else(|| invalid("names a host, or its path isn't absolute"))?;
     if path.contains(['?', '#']) {
-        return Err(invalid("has options of its own"));
+        return Err(invalid("has unsupported options"));
     }
     // Ignore a trailing newline, which is common in URLs that were read from a file.
     let path = percent_decode_str(path.trim_ascii_end());
@@ -265,7 +265,9 @@ fn parse_record(line: Option<String>, name: &Name, now: Timestamp) -> io::Result
     match line.map(|line| text::parse_line(&line, now)) {
         None => Ok(LockRecord::default()),
         Some(FileContent::Record(stored, record)) if stored == name.as_str() => Ok(record),
-        Some(FileContent::Record(..)) => Err(io::Error::other("two names share one hash")),
+        Some(FileContent::Record(..)) => {
+            Err(io::Error::other("hash collision between two lock names"))
+        }
         Some(FileContent::NewerLayout) => Err(io::ErrorKind::Unsupported.into()),
         Some(FileContent::Invalid) => Err(io::ErrorKind::InvalidData.into()),
     }
@@ -330,11 +332,11 @@ impl Directory {
         match error.kind() {
             io::ErrorKind::Unsupported => Error::new(
                 ErrorKind::Unsupported,
-                format!("{path} was written by a newer version of fencelock; update this one"),
+                format!("{path} was written by a newer version of fencelock; upgrade this client"),
             ),
             io::ErrorKind::InvalidData => Error::new(
                 ErrorKind::Conflict,
-                format!("a file in {path} is not one of fencelock's; it was left untouched"),
+                format!("a file in {path} wasn't written by fencelock; it was left untouched"),
             ),
             _ => Error::unavailable(format!("the lock directory {path} cannot be used")),
         }

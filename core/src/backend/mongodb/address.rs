@@ -93,7 +93,7 @@ const UNSUPPORTED_OPTIONS: &[(&str, &str)] = &[
     ("tlsallowinvalidhostnames=", HOST_NAMES),
 ];
 const LOGINS: &str = "log in with a password, MONGODB-X509, MONGODB-AWS or PLAIN";
-const HOST_NAMES: &str = "put a host name of the server's certificate in the URL";
+const HOST_NAMES: &str = "use a host name that matches the server's certificate";
 
 /// The database and collection that store the locks.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -155,7 +155,7 @@ pub(super) async fn driver_options(
     let user = options.credential.as_ref().and_then(|credential| credential.username.as_ref());
     if settings.password_file.is_some() && user.is_none() {
         return Err(Error::invalid(
-            "password_file is given, but the URL names no user; set the option username",
+            "password_file is given, but the URL has no user name; set the option username",
         ));
     }
     if let Some(Tls::Enabled(tls)) = &mut options.tls {

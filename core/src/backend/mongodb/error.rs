@@ -159,10 +159,14 @@ impl Deployment {
             // 13 is Unauthorized. 11, 18 and 8000 are UserNotFound, AuthenticationFailed and
             // AtlasError.
             13 => self.auth_error(&format!(
-                "rejected a command ({}); give this user the actions find, insert and update on the collection of the locks, by default fencelock.locks. Or add the same fl.collection=DATABASE.fencelock_locks to the URL of every service",
+                "rejected a command ({}); grant this user find, insert and update on the lock \
+                 collection (fencelock.locks by default), or add the same \
+                 fl.collection=DATABASE.fencelock_locks to the URL of every service",
                 text.split(" to execute command").next().unwrap_or_default()
             )),
-            11 | 18 | 8000 => self.auth_error(&format!("rejected the user name or password ({text})")),
+            11 | 18 | 8000 => {
+                self.auth_error(&format!("rejected the user name or password ({text})"))
+            }
             // The server isn't the primary, or is shutting down, stepping down or recovering.
             10_107 | 13_435 | 13_436 | 10_058 | 11_600 | 11_602 | 189 | 91 => {
                 self.unavailable(&format!("is changing its primary ({text})"))
@@ -173,24 +177,29 @@ impl Deployment {
             6 | 7 | 89 | 9001 | 133 | 134 | 175 | 211 | 46 | 112 | 11_601 | 24 | 290 | 462 => {
                 self.unavailable(&format!("is busy or shutting down ({text})"))
             }
-            11_000 => self.unavailable("had too many first requests for this lock at once"),
+            11_000 => self.unavailable("had too many concurrent requests to create this lock"),
             // 166 is CommandNotSupportedOnView, 121 is DocumentValidationFailure, and 73 is
             // InvalidNamespace.
             166 => Error::new(
                 ErrorKind::Conflict,
-                format!("the collection of the locks is a view; set the option `collection` to another name ({text})"),
+                format!(
+                    "the lock collection is a view; set the option `collection` to another name \
+                     ({text})"
+                ),
             ),
             121 => Error::new(
                 ErrorKind::Conflict,
-                format!("the validator of the collection rejects locks; set the option `collection` to another name ({text})"),
+                format!(
+                    "the collection's validator rejects locks; set the option `collection` to \
+                     another name ({text})"
+                ),
             ),
-            73 => Error::invalid(format!("the server rejected the name of the collection ({text})")),
+            73 => Error::invalid(format!("the server rejected the collection name ({text})")),
             // Servers before 4.2 fail with these codes, because they lack update pipelines.
             9 | 59 | 40_324 => unsupported_error(&format!(
                 "{self} is too old; locks need MongoDB 4.4 or later ({text})"
             )),
-            100 | 79 => self
-                .unavailable(&format!("has too few members for a majority ({text})")),
+            100 | 79 => self.unavailable(&format!("has too few members for a majority ({text})")),
             _ => self.unavailable(&format!("returned an error: {text}")).mark_permanent(),
         }
     }
@@ -199,7 +208,8 @@ impl Deployment {
     pub(super) fn translate_url_error(&self, error: &DriverError) -> Error {
         match &*error.kind {
             DriverKind::InvalidArgument { message, .. } => Error::invalid(format!(
-                "fencelock can't use this MongoDB URL: {}; its form is mongodb://user:password@host:27017,…/?replicaSet=NAME",
+                "fencelock can't use this MongoDB URL: {}; expected \
+                 mongodb://user:password@host:27017,…/?replicaSet=NAME",
                 self.quote(message)
             )),
             _ => self.translate_driver_error(error),
@@ -243,7 +253,8 @@ impl fmt::Display for Deployment {
 /// depend on the clocks of several routers.
 pub(super) fn sharded_cluster_error() -> Error {
     unsupported_error(
-        "the URL leads to a sharded cluster (mongos) or a load balancer, which fencelock doesn't support; use the URL of a replica set",
+        "the URL points to a sharded cluster (mongos) or a load balancer, which fencelock doesn't \
+         support; use the URL of a replica set",
     )
 }
 

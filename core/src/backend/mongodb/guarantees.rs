@@ -23,7 +23,7 @@ impl MongoDbInner {
         let restart = Guarantee::new(
             "restart",
             Safety::Safe,
-            "A restart keeps all locks, because each one waits for the journal.",
+            "A restart keeps all locks, because each write waits for the journal.",
         );
         Ok([Some(restart), Some(check_outage_tolerance(&hello)), clock]
             .into_iter()
@@ -36,14 +36,26 @@ fn check_outage_tolerance(hello: &Document) -> Guarantee {
     let count = |field: &str| hello.get_array(field).map_or(0, Vec::len);
     let (data, arbiters) = (count("hosts") + count("passives"), count("arbiters"));
     let new = |text: String| Guarantee::new("outage", Safety::Safe, text);
-    let three = "use a replica set with three members that hold data";
+    let three = "use a replica set with three data-bearing members";
     match (data, arbiters) {
-        (0, _) => new("This is a single server. While it is down, no lock can be acquired. Waiting costs more here, because it has no change streams.".into())
-            .with_remedy(three),
-        (1, _) => new("The set has one member that holds data. While it is down, no lock can be acquired.".into())
-            .with_remedy(three),
-        (2, _) => new("The set has two members that hold data. While one of them is down, no lock can be acquired.".into())
-            .with_remedy(three),
+        (0, _) => new(
+            "This is a standalone server, so no lock can be acquired while it is down. Waiters \
+             have to poll, because it has no change streams."
+                .into(),
+        )
+        .with_remedy(three),
+        (1, _) => new(
+            "The replica set has one data-bearing member, so no lock can be acquired while it is \
+             down."
+                .into(),
+        )
+        .with_remedy(three),
+        (2, _) => {
+            new("The replica set has two data-bearing members, so no lock can be acquired while \
+                 either is down."
+                .into())
+            .with_remedy(three)
+        }
         (data, arbiters) => {
             // Arbiters count toward the size of a majority, but can't acknowledge writes.
             let majority = (data + arbiters) / 2 + 1;
@@ -65,7 +77,8 @@ fn check_clock_skew(skew: Duration) -> Guarantee {
         "The primary's clock differs from this machine's by {}. If the members differ by that much, a failover can end locks early.",
         HumanDuration(skew)
     );
-    Guarantee::new("clock", Safety::Risk, text).with_remedy("chronyc tracking, on each member")
+    Guarantee::new("clock", Safety::Risk, text)
+        .with_remedy("check each member's clock with chronyc tracking")
 }
 
 #[cfg(test)]
@@ -76,9 +89,9 @@ mod tests {
     #[test]
     fn the_members_of_a_set_decide_how_many_may_be_down() {
         for (hello, expected) in [
-            (doc! {}, "single server"),
-            (doc! { "hosts": ["a"] }, "one member"),
-            (doc! { "hosts": ["a", "b"], "arbiters": ["c"] }, "two members"),
+            (doc! {}, "standalone server"),
+            (doc! { "hosts": ["a"] }, "one data-bearing member"),
+            (doc! { "hosts": ["a", "b"], "arbiters": ["c"] }, "two data-bearing members"),
             (doc! { "hosts": ["a", "b", "c"] }, "while 1 of 3 members are down"),
             (
                 doc! { "hosts": ["a", "b", "c", "d"], "passives": ["e"] },

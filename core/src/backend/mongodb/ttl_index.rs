@@ -39,7 +39,7 @@ impl TtlIndex {
             });
             if let Err(error) = created.await {
                 let error = store.translate_error(&error);
-                tracing::debug!(%error, "no index for the purge date");
+                tracing::debug!(%error, "cannot create the TTL index");
                 started.store(!error.is_transient(), Ordering::Relaxed);
             }
         });

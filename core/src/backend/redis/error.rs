@@ -72,7 +72,9 @@ impl RequestError {
             RequestError::SentinelsDisagree => {
                 "the sentinels name different primaries, and none has a majority".to_owned()
             }
-            RequestError::NoNodeForSlot => "no node of the cluster serves this name now".to_owned(),
+            RequestError::NoNodeForSlot => {
+                "no cluster node currently serves this lock's slot".to_owned()
+            }
             RequestError::TimedOut(limit) => format!("no reply within {} ms", limit.as_millis()),
             RequestError::Unacknowledged { replicas, timeout_ms } => format!(
                 "{replicas} {} did not acknowledge within {timeout_ms} ms",
@@ -92,7 +94,8 @@ impl RequestError {
             if matches!(error_code(error), "AUTH" | "NOAUTH" | "WRONGPASS" | "NOPERM"));
         if is_auth_failure {
             let text = format!(
-                "a sentinel rejected the client ({}); credentials for the sentinels are fl.sentinel_user and fl.sentinel_password",
+                "a sentinel rejected the client ({}); set the sentinels' credentials with \
+                 fl.sentinel_user and fl.sentinel_password",
                 self.text()
             );
             return RequestError::Sentinel { is_auth_failure, text: text.into() };
@@ -216,20 +219,19 @@ impl ServerName {
     pub(crate) fn translate_error(&self, error: &RequestError) -> Error {
         let text = || self.passwords.hide(&error.text());
         match error {
-            RequestError::Redis(error) => {
-                self.translate_redis_error(error).with_source(text())
-            }
+            RequestError::Redis(error) => self.translate_redis_error(error).with_source(text()),
             RequestError::ClosedByServer(_) => self
                 .unavailable(&format!(
-                    "closed the connection at once ({}); if it expects TLS, the URL begins with rediss",
+                    "closed the connection at once ({}); if it expects TLS, use the rediss scheme",
                     text()
                 ))
                 .with_source(text()),
-            RequestError::Certificate(text) => {
-                Error::new(ErrorKind::AuthFailed, format!("the TLS handshake with {self} failed: {text}"))
-            }
+            RequestError::Certificate(text) => Error::new(
+                ErrorKind::AuthFailed,
+                format!("the TLS handshake with {self} failed: {text}"),
+            ),
             RequestError::TlsHandshake(text) => self.unavailable(&format!(
-                "failed the TLS handshake: {text}; for a server without TLS, the URL begins with redis"
+                "failed the TLS handshake: {text}; for a server without TLS, use the redis scheme"
             )),
             RequestError::Sentinel { is_auth_failure: true, .. } => {
                 Error::new(ErrorKind::AuthFailed, format!("{self}: {}", text()))
@@ -237,9 +239,15 @@ impl ServerName {
             RequestError::Sentinel { .. } | RequestError::SentinelsDisagree => {
                 self.unavailable(&format!("cannot be found: {}", text()))
             }
-            RequestError::NoNodeForSlot => self.unavailable("has no node that serves this name now"),
-            RequestError::TimedOut(_) => self.unavailable(&format!("cannot be reached: {}", text())),
-            RequestError::Unacknowledged { .. } => Error::unavailable(format!("{}: {self}", text())),
+            RequestError::NoNodeForSlot => {
+                self.unavailable("has no node that currently serves this lock's slot")
+            }
+            RequestError::TimedOut(_) => {
+                self.unavailable(&format!("cannot be reached: {}", text()))
+            }
+            RequestError::Unacknowledged { .. } => {
+                Error::unavailable(format!("{}: {self}", text()))
+            }
             RequestError::Closed => Error::closed(),
             RequestError::RuntimeShutDown => self.unavailable(&text()),
         }
@@ -255,7 +263,7 @@ impl ServerName {
                 ErrorKind::Conflict,
                 "the lock's key has another Redis type; it was left untouched",
             ),
-            "NOAUTH" => auth_failed("asks for a password; give it in the URL or in the option password"),
+            "NOAUTH" => auth_failed("requires a password; add it to the URL, or set `password`"),
             "WRONGPASS" => auth_failed("rejected the user name or password"),
             "DENIED" => auth_failed("is in protected mode and rejects other hosts"),
             "NOPERM" => auth_failed("denies this user a permission that locks need"),
@@ -269,19 +277,19 @@ impl ServerName {
             "MISCONF" => self
                 .unavailable("rejects writes because it cannot save its data to disk")
                 .mark_permanent(),
-            "NOREPLICAS" => self.unavailable("rejects writes because too few replicas follow it"),
+            "NOREPLICAS" => self.unavailable("rejects writes because too few replicas are in sync"),
             "LOADING" => self.unavailable("is still loading its data"),
             "BUSY" => self.unavailable("is busy with a script"),
             "MASTERDOWN" => self.unavailable("has lost its primary"),
-            "CLUSTERDOWN" | "TRYAGAIN" => self.unavailable("belongs to a cluster that is not up"),
+            "CLUSTERDOWN" | "TRYAGAIN" => self.unavailable("belongs to a cluster that is down"),
             "MOVED" | "ASK" if self.kind == DeploymentKind::Cluster => {
-                self.unavailable("is moving this name to another node")
+                self.unavailable("is migrating this lock's slot to another node")
             }
             "MOVED" | "ASK" | "CROSSSLOT" => self.unsupported(
-                "is a node of a Redis Cluster; the URL for that begins with redis-cluster:// and may name several nodes",
+                "is a Redis Cluster node; use a redis-cluster:// URL, which may list several nodes",
             ),
             _ if server_text.contains("cluster support disabled") => {
-                self.unsupported("is not a cluster; the URL of a single server begins with redis://")
+                self.unsupported("is not a cluster; use a redis:// URL for a single server")
             }
             _ if server_text.contains("bad lua script") => self.unsupported(&format!(
                 "rejects scripts by their text; on Alibaba Cloud, set the parameter script_check_enable to 0 ({text})"
@@ -293,13 +301,14 @@ impl ServerName {
             ),
             "IO" => self.unavailable(&format!("cannot be reached: {text}")),
             "PARSE" => self.unavailable(
-                "does not speak the Redis protocol; if it expects TLS, the URL begins with rediss",
+                "sent a reply that isn't in the Redis protocol; if it expects TLS, use the rediss \
+                 scheme",
             ),
             _ if error.to_string().contains("switch database") => {
                 Error::invalid(format!("{self} rejected the database number of the URL ({text})"))
             }
             _ if server_text.contains("max number of clients") => {
-                self.unavailable("has no room for another connection (maxclients)")
+                self.unavailable("has reached its connection limit (maxclients)")
             }
             _ => self.unavailable(&format!("replied with an error: {text}")).mark_permanent(),
         }

@@ -49,7 +49,7 @@ impl RedisInner {
                     seconds.saturating_mul(1_000_000).saturating_add(micros),
                     unix_micros(),
                 ),
-                None => unknown("clock", "what time it has"),
+                None => unknown("clock", "its time"),
             });
         }
         Ok(Guarantee::worst_per_subject(all))
@@ -97,52 +97,67 @@ impl RedisInner {
 
     fn failover_guarantee(&self, info: &ServerInfo) -> Guarantee {
         if info.field("connected_slaves").is_empty() {
-            return unknown("failover", "if it has replicas");
+            return unknown("failover", "whether it has replicas");
         }
         let replicas = info.numeric_field("connected_slaves");
         let new = |safety, text: String| Guarantee::new("failover", safety, text);
         match self.replicas {
             Replicas::NONE if replicas == 0 => new(
                 Safety::Safe,
-                "There is no replica to fail over to. While the server is down, no lock can be acquired.".into(),
+                "There is no replica to fail over to, so no lock can be acquired while the server \
+                 is down."
+                    .into(),
             ),
             Replicas::NONE => new(
                 Safety::Risk,
-                "A failover can forget the newest locks, because a lock doesn't wait for the replicas.".into(),
+                "A failover can lose the newest locks, because an acquire doesn't wait for \
+                 replication."
+                    .into(),
             )
             .with_remedy("add fl.replicas=auto to the URL"),
             Replicas::Auto if replicas == 0 => new(
                 Safety::Safe,
-                "No replica is connected, so locks don't wait for one. If you have a disconnected replica, a failover to it forgets them.".into(),
+                "No replica is connected, so locks don't wait for one. If you have a disconnected \
+                 replica, a failover to it loses them."
+                    .into(),
             ),
             Replicas::Auto => new(
                 Safety::Safe,
-                "A new lock waits for one replica while any is online, so a failover to that replica keeps the lock. A disconnected replica gives no protection.".into(),
+                "A new lock waits for one replica while any is online, so a failover to that \
+                 replica keeps the lock. A disconnected replica gives no protection."
+                    .into(),
             ),
             Replicas::Count(required) if replicas < u64::from(required) => new(
                 Safety::Safe,
-                format!("A lock waits for {required} replicas, but the server has {replicas}. So no lock can be acquired."),
+                format!(
+                    "An acquire waits for {required} replicas, but the server has {replicas}, so \
+                     no lock can be acquired."
+                ),
             )
             .with_remedy(format!("set fl.replicas to auto or {replicas}, or add replicas")),
             Replicas::Count(required) => new(
                 Safety::Safe,
-                format!("A lock counts when it is on {required} of {replicas} replicas, so a failover to one of those keeps it."),
+                format!(
+                    "An acquire waits for {required} of {replicas} replicas, so the lock survives \
+                     a failover to one of them."
+                ),
             ),
         }
     }
 }
 
 fn unknown(subject: &'static str, what: &str) -> Guarantee {
-    Guarantee::new(subject, Safety::Unknown, format!("The server doesn't say {what}."))
+    Guarantee::new(subject, Safety::Unknown, format!("The server doesn't report {what}."))
 }
 
 fn restart_guarantee(info: &ServerInfo, fsync: Option<String>) -> Guarantee {
     if info.field("aof_enabled").is_empty() {
-        return unknown("restart", "if it saves its data");
+        return unknown("restart", "whether it persists its data");
     }
     let new = |safety, text| Guarantee::new("restart", safety, text);
     if info.numeric_field("aof_enabled") == 0 {
-        let text = "A restart forgets all locks since the last snapshot, so two may hold the same one for a while.";
+        let text = "A restart loses all locks acquired since the last snapshot, so a lock can \
+                    have two holders for a while.";
         return new(Safety::Risk, text).with_remedy("redis-cli CONFIG SET appendonly yes");
     }
     match fsync.as_deref() {
@@ -159,16 +174,23 @@ fn memory_guarantee(info: &ServerInfo) -> Guarantee {
     let (limit, policy) = (info.numeric_field("maxmemory"), info.field("maxmemory_policy"));
     let new = |safety, text: String| Guarantee::new("memory", safety, text);
     match policy {
-        "" => unknown("memory", "what it does when its memory is full"),
+        "" => unknown("memory", "its eviction policy"),
         "noeviction" => new(
             Safety::Safe,
-            "When its memory is full, the server rejects new locks and keeps those that are held.".into(),
+            "When its memory is full, the server rejects new locks and keeps those that are held."
+                .into(),
         ),
-        _ if info.field("maxmemory").is_empty() => unknown("memory", "if it has a memory limit"),
-        _ if limit == 0 => new(Safety::Safe, "The server has no memory limit, so it deletes no locks.".into()),
+        _ if info.field("maxmemory").is_empty() => {
+            unknown("memory", "whether it has a memory limit")
+        }
+        _ if limit == 0 => {
+            new(Safety::Safe, "The server has no memory limit, so it never evicts locks.".into())
+        }
         _ => new(
             Safety::Risk,
-            format!("When its memory is full, the server deletes locks that are held (maxmemory-policy {policy})."),
+            format!(
+                "When its memory is full, the server evicts held locks (maxmemory-policy {policy})."
+            ),
         )
         .with_remedy("redis-cli CONFIG SET maxmemory-policy noeviction"),
     }
@@ -184,9 +206,12 @@ fn check_clock_skew(server: u64, local: u64) -> Guarantee {
     let skew = HumanDuration(std::time::Duration::from_micros(skew));
     new(
         Safety::Safe,
-        format!("The server's clock is {skew} {direction} this machine's. Locks don't mind, unless it jumps forward."),
+        format!(
+            "The server's clock is {skew} {direction} this machine's. That doesn't affect locks, \
+             unless the clock jumps forward."
+        ),
     )
-    .with_remedy("chronyc tracking")
+    .with_remedy("check the clocks with chronyc tracking")
 }
 
 #[cfg(test)]

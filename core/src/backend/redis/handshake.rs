@@ -124,7 +124,7 @@ impl RedisInner {
 
     fn check_version(&self, info: &ServerInfo) -> Result<()> {
         if [info.field("redis_mode"), info.field("server_mode")].contains(&"sentinel") {
-            return Err(self.server.unsupported("is a Sentinel, not a server that keeps data"));
+            return Err(self.server.unsupported("is a Sentinel, not a data server"));
         }
         let version = info.field("redis_version");
         match version.split('.').next().and_then(|major| major.parse::<u32>().ok()) {

@@ -408,7 +408,7 @@ impl RedisInner {
             }
         }
         Err(Error::unavailable(
-            "the lock changed hands meanwhile; nothing was released, inspect it and try again",
+            "the lock changed hands meanwhile; nothing was released, so inspect it and retry",
         ))
     }
 

@@ -82,7 +82,7 @@ pub(super) fn parse_renew_reply(reply: &Value) -> Option<RenewReply> {
 pub(super) fn newer_layout_error() -> Error {
     Error::new(
         ErrorKind::Unsupported,
-        "a newer version of fencelock, with another layout, holds it; update this one",
+        "a newer version of fencelock holds this lock in another format; upgrade this client",
     )
 }
 

@@ -29,7 +29,7 @@ impl Address {
         let asks_for_sasl = rest.ends_with("?auth=sasl");
         let rest = rest.trim_end_matches("?auth=sasl");
         if rest.contains("?auth=") {
-            let message = "fencelock supports no other auth in a ZooKeeper URL than auth=sasl, which is DIGEST-MD5";
+            let message = "fencelock supports only auth=sasl (DIGEST-MD5) in a ZooKeeper URL";
             return Err(Error::new(ErrorKind::Unsupported, message));
         }
         if rest.contains(['?', '#']) {

@@ -109,7 +109,7 @@ impl Ensemble {
             )),
             RequestError::Unimplemented => Error::new(
                 ErrorKind::Unsupported,
-                format!("{self} is too old; 3.6 or later is needed"),
+                format!("{self} is too old; locks need 3.6 or later"),
             ),
             RequestError::Unexpected(what) => Error::new(
                 ErrorKind::Internal,

@@ -28,13 +28,15 @@ fn check_session_timeout(requested: Duration, granted: Duration) -> Guarantee {
     let (ttl, time) = (HumanDuration(requested), HumanDuration(granted));
     if granted < requested {
         let text = format!(
-            "The ensemble ends sessions after {time}, not after the default ttl of {ttl}. A holder that pauses for that long loses its locks."
+            "The ensemble expires sessions after {time}, not after the default ttl of {ttl}. A \
+             holder that pauses for that long loses its locks."
         );
         new(Safety::Risk, text)
             .with_remedy(format!("set maxSessionTimeout={} in zoo.cfg", requested.as_millis()))
     } else if granted > requested {
         let text = format!(
-            "The ensemble keeps sessions for at least {time}. After a crash of the holder, others wait for up to twice that long."
+            "The ensemble keeps sessions for at least {time}, so if a holder crashes, others wait \
+             for up to twice that long."
         );
         new(Safety::Safe, text)
             .with_remedy(format!("set minSessionTimeout={} in zoo.cfg", requested.as_millis()))
@@ -46,11 +48,11 @@ fn check_session_timeout(requested: Duration, granted: Duration) -> Guarantee {
 fn check_outage_tolerance(servers: usize) -> Guarantee {
     let new = |text: String| Guarantee::new("outage", Safety::Safe, text);
     match servers {
-        1 => {
-            new("The URL names one server. While it is down, this client can't acquire locks."
-                .into())
-            .with_remedy("name all servers of the ensemble in the URL")
-        }
+        1 => new(
+            "The URL lists only one server, so this client can't acquire locks while it is down."
+                .into(),
+        )
+        .with_remedy("list all servers of the ensemble in the URL"),
         _ => new(format!(
             "Locks keep working while {} of {servers} servers are down.",
             (servers - 1) / 2

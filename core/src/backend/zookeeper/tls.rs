@@ -75,7 +75,7 @@ fn parse_identity(cert: &str, key: &str) -> Option<TlsIdentity> {
 fn system_root_certificates() -> Result<String> {
     let found = rustls_native_certs::load_native_certs();
     if found.certs.is_empty() {
-        return Err(Error::invalid("the system has no certificate authorities; set tls_ca"));
+        return Err(Error::invalid("the system has no CA certificates; set tls_ca"));
     }
     let pem = |der: &[u8]| {
         let text = BASE64_STANDARD.encode(der);

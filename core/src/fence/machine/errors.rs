@@ -130,12 +130,13 @@ impl Entry {
 
     pub(super) fn error(&self, failure: Failure) -> Error {
         match failure {
-            Failure::PoolTimeout => self
-                .timeout("the pool gave no connection. Don't keep one while you wait for a lock"),
+            Failure::PoolTimeout => self.timeout(
+                "no connection was available in the pool. Don't hold one while you wait for a lock",
+            ),
             Failure::Autocommit => self.fail(
                 ErrorKind::InvalidArgument,
-                "the connection commits each statement by itself, so it has no transaction that \
-                 the lock could protect. Turn autocommit off",
+                "the connection is in autocommit mode, so there is no transaction to fence. Turn \
+                 autocommit off",
             ),
             Failure::Snapshot => self.fail(
                 ErrorKind::InvalidArgument,
@@ -144,9 +145,9 @@ impl Entry {
             ),
             Failure::Ended => self.fail(
                 ErrorKind::Unfenced,
-                "a commit, a rollback or a deadlock ended the fenced transaction inside the block. \
-                 Earlier writes may be stored, so check before you retry. Leave the commit and \
-                 the rollback to the block",
+                "a commit, a rollback or a deadlock ended the fenced transaction inside the \
+                 block. Earlier writes may have been committed, so check before you retry. Leave \
+                 the commit and the rollback to the block",
             ),
             Failure::ReadOnly => self.fail(
                 ErrorKind::Unfenced,
@@ -167,7 +168,7 @@ impl Entry {
     pub(super) fn overtaken(&self) -> Error {
         self.fail(
             ErrorKind::Lost,
-            "another holder has been in the database since this lease began, so this transaction \
+            "another holder has written the fence since this lease began, so this transaction \
              can't run. Earlier transactions under the lease stay committed",
         )
     }

@@ -31,7 +31,7 @@ async fn can_join(port: &Port, dialect: Dialect) -> Result<bool, Cause> {
 /// Succeeds if the fenced transaction is still open, or if it was committed and no harm can follow.
 pub(super) async fn verify(entry: &Entry, port: &Port, is_idle: bool) -> Result<Action> {
     let Some((attempt, receipt)) = &entry.written else {
-        let text = "the block continued after an error of its fence. Let that error end the block";
+        let text = "the block continued after a fence error. Let that error end the block";
         return Err(entry.fail(ErrorKind::Unfenced, text));
     };
     match is_safe(port, attempt, receipt, is_idle).await {
@@ -45,7 +45,7 @@ pub(super) async fn verify(entry: &Entry, port: &Port, is_idle: bool) -> Result<
             };
             let text = format!(
                 "a statement failed and the block continued, so the transaction can't commit. \
-                 Writes that the block committed earlier stay stored. {cure}"
+                 Writes that the block committed earlier are not rolled back. {cure}"
             );
             Err(entry.fail(ErrorKind::Unfenced, text))
         }

@@ -319,8 +319,9 @@ impl Writer<'_> {
             Ok(_) | Err(Cause::NoSuchSession) => Ok(()),
             Err(Cause::NotPermitted) => {
                 let text = format!(
-                    "`evict_stale` may not end database session {session}. Connect all holders as \
-                     one database user, or allow this user to end sessions"
+                    "`evict_stale` lacks the permission to end database session {session}. \
+                     Connect all holders as one database user, or allow this user to end \
+                     sessions"
                 );
                 Err(Stop::Error(self.entry.fail(ErrorKind::AuthFailed, text)))
             }

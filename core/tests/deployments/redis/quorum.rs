@@ -134,7 +134,7 @@ async fn the_doctor_and_errors_name_servers_that_give_no_votes() {
     assert_eq!(found.safety, Safety::Risk);
     let error = lock(&client, "a", TTL).try_acquire().await.unwrap_err().to_string();
     for server in &quorum.servers[..2] {
-        let text = format!("{} gives no votes", server.port());
+        let text = format!("{} doesn't vote", server.port());
         assert!(found.text.contains(&text) && error.contains(&text), "{found:?} {error}");
     }
     wait_until("all servers in service", || async { outage().await.safety == Safety::Safe }).await;

@@ -233,11 +233,11 @@ async fn the_error_explains_a_mixup_of_tls_and_plaintext_ports() {
     let (code, text) =
         expect_rejected(&format!("rediss://127.0.0.1:{}/", server.port()), trusting()).await;
     assert_eq!(code, "UNAVAILABLE", "{text}");
-    assert!(text.contains("begins with redis"), "{text}");
+    assert!(text.contains("use the redis scheme"), "{text}");
     let (code, text) =
         expect_rejected(&format!("redis://127.0.0.1:{port}/"), ClientOptions::new()).await;
     assert_eq!(code, "UNAVAILABLE", "{text}");
-    assert!(text.contains("begins with rediss"), "{text}");
+    assert!(text.contains("use the rediss scheme"), "{text}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -44,11 +44,12 @@ impl DirectoryFiles {
         open_private_directory(path).map(DirectoryFiles).map_err(|error| {
             let reason = match error {
                 Errno::LOOP | Errno::NOTDIR => "is a symbolic link or not a directory",
-                Errno::PERM => "belongs to another user, or others may write to it",
+                Errno::PERM => "belongs to another user, or is writable by others",
                 _ => "cannot be used",
             };
             let text = format!(
-                "the lock directory {path} {reason}; it must be a directory of this user with mode 0700"
+                "the lock directory {path} {reason}; it must be a directory owned by this user \
+                 with mode 0700"
             );
             unusable_error(text, error.into())
         })

@@ -184,7 +184,7 @@ impl Node {
     }
 
     pub(super) fn out_of_service_error(&self) -> Error {
-        let text = "gives no votes for longest_ttl after a restart or lost data";
+        let text = "doesn't vote until longest_ttl has passed after a restart or data loss";
         self.redis.server.unavailable(text).mark_recovering()
     }
 

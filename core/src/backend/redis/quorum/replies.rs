@@ -86,7 +86,7 @@ impl QuorumInner {
     /// Builds the error for a request that didn't reach a majority.
     pub(super) fn no_majority_error<T>(&self, replies: &Replies<T>) -> Error {
         let mut text =
-            format!("fewer than {} servers of {} give votes", self.majority(), self.name);
+            format!("fewer than {} servers of {} are voting", self.majority(), self.name);
         for (node, reply) in self.nodes.iter().zip(&replies.0) {
             match reply {
                 Some(Ok(_)) => {}

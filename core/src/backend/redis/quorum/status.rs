@@ -95,7 +95,10 @@ impl QuorumInner {
         };
         let problems: String = self.nodes.iter().map(describe_problem).collect();
         let (safety, state) = match problems.as_str() {
-            "" => (Safety::Safe, " A restarted server stays out until its locks have ended."),
+            "" => (
+                Safety::Safe,
+                " A restarted server doesn't vote until its earlier leases have expired.",
+            ),
             problems => (Safety::Risk, problems),
         };
         let (majority, servers) = (self.majority(), self.nodes.len());
@@ -137,11 +140,13 @@ fn check_clocks(replies: &Replies<Status>) -> Option<Guarantee> {
     let behind = replies.values().min_by_key(|status| status.time)?;
     let lead = (ahead.time - behind.time).saturating_sub(ahead.round_trip);
     let text = format!(
-        "The clock of {} is {} ahead of {}. Votes end early if a clock jumps forward, and tokens can fall after a restart.",
+        "The clock of {} is {} ahead of {}. Votes expire early if a clock jumps forward, and \
+         tokens can decrease after a restart.",
         ahead.node.redis.server,
         HumanDuration(lead),
         behind.node.redis.server,
     );
-    let risk = Guarantee::new("clock", Safety::Risk, text).with_remedy("chronyc tracking");
+    let risk = Guarantee::new("clock", Safety::Risk, text)
+        .with_remedy("check the clocks with chronyc tracking");
     (lead > MAX_CLOCK_SKEW).then_some(risk)
 }

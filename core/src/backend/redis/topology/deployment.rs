@@ -97,7 +97,8 @@ impl Deployment {
         let skips_certificate_check = target.skips_certificate_check();
         if skips_certificate_check && !tls {
             return Err(Error::invalid(
-                "ssl_cert_reqs=none is given, but the URL does not ask for TLS; begin it with rediss, or remove the option",
+                "ssl_cert_reqs=none is given, but the URL doesn't enable TLS; use the rediss \
+                 scheme, or remove the option",
             ));
         }
         let rest = target.without_scheme();
@@ -135,7 +136,9 @@ impl Deployment {
             return Err(invalid_url_error("the database number is negative"));
         }
         if kind == DeploymentKind::Cluster && settings.db() != 0 {
-            return Err(invalid_url_error("it names a database, and a cluster has only 0"));
+            return Err(invalid_url_error(
+                "it names a database, but a cluster has only database 0",
+            ));
         }
         let password_file = client.password_file.as_deref();
         if settings.username().is_some() && settings.password().is_none() && password_file.is_none()
@@ -205,7 +208,9 @@ fn apply_query_options(
             // unescaped `&`, the name is part of that password.
             _ => {
                 return Err(invalid_url_error(
-                    "an option behind ? is neither db, username, password or protocol, nor one that a lock can ignore; the options of fencelock begin with fl., as in fl.password_file",
+                    "it has a query parameter that isn't db, username, password or protocol, and \
+                     can't be ignored; fencelock's options begin with fl., as in \
+                     fl.password_file",
                 ));
             }
         }
@@ -247,7 +252,7 @@ fn parse_with_driver(url: &str) -> Result<ConnectionInfo> {
     url.into_connection_info().map_err(|error| {
         // The driver's text is "<reason> - <kind>".
         let text = error.to_string();
-        invalid_url_error(text.split(" - ").next().unwrap_or("it does not parse"))
+        invalid_url_error(text.split(" - ").next().unwrap_or("it cannot be parsed"))
     })
 }
 
@@ -303,7 +308,7 @@ fn split_off_service_name(tail: &str) -> Result<(String, String)> {
     let (service, database) = path.split_once('/').unwrap_or((path, ""));
     let service = percent_decode_str(service).decode_utf8_lossy().into_owned();
     if service.is_empty() {
-        return Err(invalid_url_error("the name of the service is missing"));
+        return Err(invalid_url_error("the service name is missing"));
     }
     Ok((service, format!("/{database}{query}")))
 }

@@ -199,7 +199,7 @@ impl Sentinel {
             Some((host, port)) => Ok(ConnectionAddr::Tcp(host, port)),
             None => Err(RequestError::Sentinel {
                 is_auth_failure: false,
-                text: format!("the sentinels know no service {:?}", self.service).into(),
+                text: format!("the sentinels don't monitor the service {:?}", self.service).into(),
             }),
         }
     }
@@ -208,6 +208,6 @@ impl Sentinel {
 fn primary_not_found_error(reason: &str) -> RequestError {
     RequestError::Sentinel {
         is_auth_failure: false,
-        text: Arc::from(format!("no sentinel says where the primary is: {reason}")),
+        text: Arc::from(format!("no sentinel reported the primary's address: {reason}")),
     }
 }

@@ -24,7 +24,9 @@ impl Tls {
         deployment: &Deployment,
         files: &TlsFiles,
     ) -> Result<Option<Self>> {
-        let text = "tls_ca, tls_cert, tls_key and ssl_cert_reqs=none are not supported in WebAssembly; add a private authority to the host, in Node with NODE_EXTRA_CA_CERTS";
+        let text = "tls_ca, tls_cert, tls_key and ssl_cert_reqs=none are not supported in \
+                    WebAssembly; add your CA certificate to the runtime, in Node with \
+                    NODE_EXTRA_CA_CERTS";
         let is_supported = files.is_empty() && !deployment.skips_certificate_check;
         let tls = is_supported.then_some(deployment.tls.then_some(Tls));
         tls.ok_or_else(|| Error::new(ErrorKind::Unsupported, text))

@@ -38,7 +38,7 @@ pub(super) async fn open(host: &str, port: u16) -> io::Result<TcpStream> {
         system::set_tcp_user_timeout(&socket, TCP_USER_TIMEOUT),
     ];
     for error in options.into_iter().filter_map(Result::err) {
-        tracing::debug!(%error, "the system rejects an option that detects dead connections");
+        tracing::debug!(%error, "cannot set a socket option that detects dead connections");
     }
     Ok(stream)
 }

@@ -44,7 +44,7 @@ impl Tls {
             (true, _) => Self::new(deployment, files).map(Some),
             (false, true) => Ok(None),
             (false, false) => Err(Error::invalid(
-                "TLS options are given, but the URL does not ask for TLS; begin it with rediss",
+                "TLS options are given, but the URL doesn't enable TLS; use the rediss scheme",
             )),
         }
     }
@@ -148,7 +148,7 @@ fn system_roots() -> RootCertStore {
     static SYSTEM_ROOTS: ForkSafeLazy<RootCertStore> = ForkSafeLazy::new(|| {
         let loaded = rustls_native_certs::load_native_certs();
         for error in &loaded.errors {
-            tracing::debug!(%error, "a certificate of the system cannot be read");
+            tracing::debug!(%error, "a system CA certificate cannot be read");
         }
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(loaded.certs);
@@ -194,15 +194,20 @@ pub(crate) fn certificate_error(error: &io::Error) -> Option<RequestError> {
         )
     };
     match error {
-        TlsError::InvalidCertificate(_) | TlsError::NoCertificatesPresented => Some(
-            RequestError::Certificate(format!("its certificate is not accepted: {error}; the URL needs a host that the certificate names, and tls_ca needs its authority or the certificate itself").into()),
-        ),
-        TlsError::AlertReceived(alert) if is_client_rejected(alert) => {
+        TlsError::InvalidCertificate(_) | TlsError::NoCertificatesPresented => {
             Some(RequestError::Certificate(
                 format!(
-                    "it asks for a client certificate that it trusts (tls_cert, tls_key): {error}"
+                    "its certificate is not accepted: {error}; the URL's host must match the \
+                     certificate, and tls_ca must contain the CA certificate or the certificate \
+                     itself"
                 )
                 .into(),
+            ))
+        }
+        TlsError::AlertReceived(alert) if is_client_rejected(alert) => {
+            Some(RequestError::Certificate(
+                format!("it requires a trusted client certificate (tls_cert, tls_key): {error}")
+                    .into(),
             ))
         }
         _ => None,

@@ -30,7 +30,7 @@ fn own_row(dialect: Dialect) -> Reply {
 
 #[track_caller]
 fn assert_ended(result: Result<Action>) {
-    assert_fails(result, ErrorKind::Unfenced, "Earlier writes may be stored");
+    assert_fails(result, ErrorKind::Unfenced, "Earlier writes may have been committed");
 }
 
 #[test]
@@ -66,7 +66,7 @@ fn g11_a_block_that_ignores_an_error_of_its_fence_cannot_commit() {
     for dialect in DIALECTS {
         let mut script = fenced(dialect, &["x"]);
         script.reject().write(Start::Joined).unwrap_err();
-        assert_fails(script.verify(false), ErrorKind::Unfenced, "after an error of its fence");
+        assert_fails(script.verify(false), ErrorKind::Unfenced, "after a fence error");
     }
 }
 

@@ -153,7 +153,7 @@ class TransactionTest {
             Shop.run(source, "UPDATE fencelock_fence SET token = token + 1");
             LockLostException error =
                     assertThrows(LockLostException.class, () -> held.runInTransaction(source, Shop::sell));
-            assertTrue(error.getMessage().contains("another holder has been in the database"));
+            assertTrue(error.getMessage().contains("another holder has written the fence"));
             assertInstanceOf(SQLException.class, error.getCause());
         }
         assertEquals(99, shop.stock());

@@ -73,7 +73,7 @@ internal inline fun <T> translateErrors(call: () -> T): T =
     } catch (error: FfiException) {
         throw toPublicException(error)
     } catch (panic: dev.fencelock.kotlin.ffi.InternalException) {
-        throw InternalException("a fault of fencelock, please report it: ${panic.message}")
+        throw InternalException("bug in fencelock, please report it: ${panic.message}")
     }
 
 internal fun toPublicException(error: FfiException): FencelockException {

@@ -132,7 +132,7 @@ class LockedMistakesTest {
         public void limit() {}
 
         @Locked(value = "a", limit = 2, shared = true)
-        @Reports("not both")
+        @Reports("can't be combined")
         public void sharedWithLimit() {}
 
         @Locked(value = "a", fair = false, shared = true)

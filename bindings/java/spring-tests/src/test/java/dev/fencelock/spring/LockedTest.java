@@ -56,7 +56,7 @@ import org.springframework.transaction.support.TransactionSynchronizationManager
 @NeedsPostgresql
 class LockedTest {
     private static final String NAME = "product/1";
-    private static final String OVERTAKEN = "another holder has been in the database";
+    private static final String OVERTAKEN = "another holder has written the fence";
 
     private static final Map<String, Database> DATABASES = new HashMap<>();
     private static final Map<String, App> SHARED = new HashMap<>();
