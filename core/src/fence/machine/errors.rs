@@ -9,14 +9,14 @@ use crate::error::{Error, ErrorKind, Result};
 /// Match on this name in the error message, because error codes differ between database drivers.
 pub const CONSTRAINT_NAME: &str = "fencelock_lock_lost";
 
-/// The description of an error from a database driver. Fill in as much as the driver tells.
+/// The description of an error from a database driver. Fill in as much as the driver provides.
 #[derive(Clone, Debug, Default)]
 pub struct DatabaseError {
-    /// The five characters of the SQLSTATE. PostgreSQL needs them.
+    /// The five-character SQLSTATE, which is required for PostgreSQL.
     pub sqlstate: Option<String>,
-    /// The database's own error number. MySQL, MariaDB, H2 and MongoDB need it.
+    /// The vendor error code, which is required for MySQL, MariaDB, H2 and MongoDB.
     pub code: Option<i64>,
-    /// The message, with those of its causes. SQLite needs it.
+    /// The message, including those of its causes, which is required for SQLite.
     pub message: String,
 }
 
@@ -111,15 +111,15 @@ impl Cause {
 /// [`Fence::error`](crate::fence::Fence::error).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// The pool gave no connection in time: `Timeout`.
+    /// The pool didn't provide a connection in time: `Timeout`.
     PoolTimeout,
-    /// The connection commits each statement separately: `InvalidArgument`.
+    /// The connection is in autocommit mode: `InvalidArgument`.
     Autocommit,
     /// An open transaction reads from a snapshot that is older than the lock: `InvalidArgument`.
     Snapshot,
     /// The fenced transaction ended before the work did: `Unfenced`.
     Ended,
-    /// The connection leads to a replica, or its transaction is read-only: `Unfenced`.
+    /// The connection is to a replica, or its transaction is read-only: `Unfenced`.
     ReadOnly,
 }
 
@@ -130,12 +130,13 @@ impl Entry {
 
     pub(super) fn error(&self, failure: Failure) -> Error {
         match failure {
-            Failure::PoolTimeout => self
-                .timeout("the pool gave no connection. Don't keep one while you wait for a lock"),
+            Failure::PoolTimeout => self.timeout(
+                "no connection was available in the pool. Don't hold one while you wait for a lock",
+            ),
             Failure::Autocommit => self.fail(
                 ErrorKind::InvalidArgument,
-                "the connection commits each statement by itself, so it has no transaction that \
-                 the lock could protect. Turn autocommit off",
+                "the connection is in autocommit mode, so there is no transaction to fence. Turn \
+                 autocommit off",
             ),
             Failure::Snapshot => self.fail(
                 ErrorKind::InvalidArgument,
@@ -144,9 +145,9 @@ impl Entry {
             ),
             Failure::Ended => self.fail(
                 ErrorKind::Unfenced,
-                "a commit, a rollback or a deadlock ended the fenced transaction inside the block. \
-                 Earlier writes may be stored, so check before you retry. Leave the commit and \
-                 the rollback to the block",
+                "a commit, a rollback or a deadlock ended the fenced transaction inside the \
+                 block. Earlier writes may have been committed, so check before you retry. Leave \
+                 the commit and the rollback to the block",
             ),
             Failure::ReadOnly => self.fail(
                 ErrorKind::Unfenced,
@@ -167,12 +168,12 @@ impl Entry {
     pub(super) fn overtaken(&self) -> Error {
         self.fail(
             ErrorKind::Lost,
-            "another holder has been in the database since this lease began, so this transaction \
+            "another holder has written the fence since this lease began, so this transaction \
              can't run. Earlier transactions under the lease stay committed",
         )
     }
 
-    /// Ends a procedure after a failure that no retry can mend.
+    /// Ends a procedure after a failure that no retry can fix.
     pub(super) fn give_up(&self, cause: Cause, dialect: Dialect) -> Result<Action> {
         Err(match cause {
             Cause::TableMissing => {
