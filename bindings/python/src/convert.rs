@@ -53,7 +53,7 @@ pub(crate) fn text(value: &Bound<'_, PyAny>, what: &str) -> Result<String, CallE
     let Ok(text) = value.cast::<PyString>() else { return Err(wrong_type(value, what, "str")) };
     // A Python string can hold half a surrogate pair.
     let text = text.to_cow().map_err(|_| {
-        Error::new(ErrorKind::InvalidArgument, format!("{what} cannot be written as UTF-8"))
+        Error::new(ErrorKind::InvalidArgument, format!("{what} cannot be encoded as UTF-8"))
     })?;
     Ok(text.into_owned())
 }

@@ -1,4 +1,4 @@
-//! The native part of a lease. Dropping the last reference releases the lease. So a lease that
+//! The native part of a lease. Dropping the last reference releases the lease, so a lease that
 //! arrives after its acquire was cancelled is released.
 
 use std::collections::BTreeMap;
@@ -101,7 +101,7 @@ impl LeaseWatcher {
     }
 
     /// Waits for the end of the lease. The result is true if the lease was lost, and false if it
-    /// was released or the time is over.
+    /// was released or the wait timed out.
     fn wait_lost(&self, within: &Bound<'_, PyAny>) -> Result<Call, CallError> {
         self.0.check_process()?;
         Ok(Call::new(operation::wait_for_loss(self.0.clone(), convert::timeout(within)?)))

@@ -89,7 +89,7 @@ mod _native {
         });
     }
 
-    /// Returns the statement that creates the table of the fences.
+    /// Returns the statement that creates the fence table.
     #[pyfunction]
     fn fence_table(database: &str) -> Result<&'static str, CallError> {
         Ok(database.parse::<Dialect>()?.create_table())

@@ -209,7 +209,7 @@ def test_wrong_arguments_are_rejected(client: Client, name: str, db: Any) -> Non
         client.lock(name, shared=True).transaction(db)
     with pytest.raises(InvalidArgument, match="timeout"):
         lock.transaction(db, timeout=-1)
-    with pytest.raises(TypeError, match="further binds"):
+    with pytest.raises(TypeError, match="additional binds"):
         lock.transaction(db, unfenced=["replica"]).__enter__()
     with pytest.raises(TypeError, match=r"write a `fencelock\.Adapter`"):
         lock.transaction("postgresql://localhost/shop").__enter__()

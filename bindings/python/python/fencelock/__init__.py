@@ -1,10 +1,10 @@
-"""A distributed lock with a watchdog, fencing tokens, a lost signal and handover.
+"""A distributed lock with a watchdog, fencing tokens, loss detection and handover.
 
     client = fencelock.connect("redis://127.0.0.1/")
     with client.lock("orders/42") as lease:
         ...                     # lease.token protects the data, lease.check() costs no I/O
 
-The same lock serves asyncio: ``async with client.lock("orders/42") as lease``.
+The same lock works with asyncio: ``async with client.lock("orders/42") as lease``.
 """
 
 from typing import TYPE_CHECKING

@@ -62,7 +62,7 @@ class Bridge:
         return call_id
 
     def forget(self, call_id: int, call: _native.Call) -> None:
-        """Cancels the call. Its receiver gets nothing any more."""
+        """Cancels the call, so that its receiver gets no result."""
         self._receivers.pop(call_id, None)
         call.cancel()
 

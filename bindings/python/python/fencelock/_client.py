@@ -63,33 +63,35 @@ class LockOptions(TypedDict, total=False):
 def connect(url: str | RedisClient | None = None, **options: Unpack[ClientOptions]) -> "Client":
     """Connects to a backend: ``redis://…``, ``unix://…``, ``redis-cluster://…``,
     ``redis-sentinel://…``, ``redis-quorum://…``, the same with TLS as ``rediss…``, ``mongodb://…``,
-    ``mongodb+srv://…``, ``zookeeper://…``, ``file:///dir`` for the processes of one machine,
+    ``mongodb+srv://…``, ``zookeeper://…``, ``file:///dir`` for the processes of one machine, and
     ``memory:`` or ``memory:NAME`` for this process.
 
-    Without a URL, it reads the environment variable FENCELOCK_URL. It makes one handshake and fails
-    fast.
+    Without a URL, it reads the environment variable FENCELOCK_URL. It performs one handshake, so
+    that a wrong setting fails fast.
 
-    You can also pass a client of redis-py or valkey-py, with Sentinel or Cluster too. fencelock
-    copies the address, database, login and TLS settings for its own connections, and rejects a
-    setting that it can't honour. Add ``prefix=""`` to share keys with that client's locks.
+    You can also pass a client of redis-py or valkey-py, including Sentinel and Cluster. fencelock
+    copies the address, database, credentials and TLS settings for its own connections, and rejects
+    a setting that it can't honour. Add ``prefix=""`` to share keys with that client's locks.
 
-    Times are seconds or timedeltas. An option that is missing or None comes from that client or
-    the URL (``fl.prefix=…``, ``fl.connect_timeout_ms=…``), or has its default.
+    Times are seconds or timedeltas. An option that is missing or None is taken from that client or
+    the URL (``fl.prefix=…``, ``fl.connect_timeout_ms=…``), or else has its default.
 
-    - ``username``, ``password``: the login, without percent-encoding.
-    - ``password_file``: a file with the password. Each new connection reads it again, like the TLS
-      files.
-    - ``connect_timeout``: limits connecting, and an acquire that never gets a reply. Default 5.
-    - ``request_timeout``: limits one request. Default 2, or 10 on MongoDB.
-    - ``lazy``: True returns at once, and lets the first request connect. Use it for a service that
-      starts before its server.
+    - ``username``, ``password``: the credentials, without percent-encoding.
+    - ``password_file``: a file with the password, which is reread for each new connection, like the
+      TLS files.
+    - ``connect_timeout``: the timeout for connecting, and for an acquire that never gets a reply.
+      Default 5.
+    - ``request_timeout``: the timeout of one request. Default 2, or 10 on MongoDB.
+    - ``lazy``: True returns at once and connects on the first request, so that a service can start
+      before its server.
     - ``tls_ca``, ``tls_cert``, ``tls_key`` (Redis, ZooKeeper): PEM files with the CA certificates
-      that replace the system's, with the client's certificate, and with its key.
-    - ``prefix`` (Redis): the text before the name in the key. Default ``fencelock:``.
+      that replace the system's, the client certificate, and its key.
+    - ``prefix`` (Redis): the key prefix. Default ``fencelock:``.
     - ``replicas`` (Redis): the number of replicas that must confirm a lease before it counts.
       Default 0. With ``"auto"``, an acquire waits for one replica if the primary has any online.
-    - ``sentinel_user``, ``sentinel_password`` (Redis): the login for the sentinels.
-    - ``longest_ttl`` (Redis quorum): the longest ttl of a lock, equal on all clients. Default 30.
+    - ``sentinel_user``, ``sentinel_password`` (Redis): the credentials for the sentinels.
+    - ``longest_ttl`` (Redis quorum): the longest ttl of a lock, the same on all clients. Default
+      30.
     - ``collection`` (MongoDB): the collection with the locks. Default ``fencelock.locks``.
     - ``root`` (ZooKeeper): the parent node of the locks. Default ``/fencelock``.
     - ``node_layout`` (ZooKeeper): the library whose locks must exclude fencelock's: ``curator``,
@@ -116,7 +118,7 @@ def _connect_call(url: str | RedisClient | None, options: ClientOptions) -> _nat
     return _native.Client.connect(url, given)
 
 
-_CURES = {
+_HINTS = {
     "blocking": ". Use `lock.acquire(blocking=False)`",
     "blocking_timeout": ". Here, `timeout` limits the wait, and redis-py's `timeout` is `max_hold`",
     "skip_if_locked": ". Decorate with `@client.lock(name).skip_if_locked`",
@@ -126,19 +128,18 @@ _CURES = {
 def _check_option_names(function: str, options: Any, allowed: Any) -> dict[str, Any]:
     """Rejects an option that the function doesn't have, as Python does."""
     for name in options.keys() - allowed.__annotations__.keys():
-        cure = _CURES.get(name, "")
-        raise TypeError(f"{function}() got an unexpected keyword argument {name!r}{cure}")
+        fix = _HINTS.get(name, "")
+        raise TypeError(f"{function}() got an unexpected keyword argument {name!r}{fix}")
     return dict(options)
 
 
 class Client:
     """The connections to one backend, with one watchdog for all locks. ``connect`` returns it.
 
-    You can share it between threads and event loops. In a forked child, it connects again on first
-    use. So a server may create it before it forks its workers.
+    You can share a client between threads and event loops. It reconnects on first use in a forked
+    child, so a server can create it before forking its workers.
 
-    As a block, it closes itself: ``with fencelock.connect(url) as client``, and the same with
-    ``async``.
+    As a context manager (``with`` or ``async with``), the client closes itself on exit.
     """
 
     def __init__(self, native: _native.Client) -> None:
@@ -146,25 +147,28 @@ class Client:
         self._holds: WeakKeyDictionary[object, Owned] = WeakKeyDictionary()
 
     def lock(self, name: str, **options: Unpack[LockOptions]) -> Lock:
-        """Creates a lock. No I/O.
+        """Creates a lock, without acquiring it or doing any I/O.
 
-        The name is literal text. Only a decorator fills fields such as ``{order_id}``. Times are
-        seconds or timedeltas.
+        The name is literal text, except that a decorator fills in fields such as ``{order_id}``.
+        Times are seconds or timedeltas.
 
         - ``timeout``: limits the wait of ``acquire``, a block, a decorator and ``transaction``,
           unless the call has its own. 0 makes one attempt, and the default None waits forever.
-        - ``ttl``: how long the backend keeps a lease without renewal, so how long others wait after
-          a crash. 100 ms to 24 h, default 30.
+        - ``ttl``: how long the backend keeps a lease without renewal, and thus how long others wait
+          after a crash. 100 ms to 24 h, default 30.
         - ``max_hold``: ends a lease after this time, even if its holder hangs or misses the
-          release. It replaces the expiry of other locks, such as redis-py's ``timeout``. Choose a
-          time well above your longest work. At least 100 ms, and unlimited by default.
+          release. It replaces the expiry of other locks, such as redis-py's ``timeout``, so choose
+          a time well above your longest critical section. At least 100 ms, and unlimited by
+          default.
         - ``renew``: False ends the lease after ``ttl``, unless you call ``lease.renew()``.
-        - ``min_hold``: keeps the name taken for this time after the acquire, although an earlier
-          release returns at once. Use it for a short job that only one of your servers should run.
+        - ``min_hold``: keeps the lock taken for this time after the acquire, although an earlier
+          release still returns at once. Use it for a short job that only one of your servers should
+          run.
         - ``limit``: the number of leases that may exist at once. Default 1, an exclusive lock.
-        - ``shared``: True makes a reader. Readers share the name, and exclusive locks exclude them.
-        - ``fair``: True serves all waiters in FIFO order. With the default False, the callers of
-          one client take turns, for up to 16 callers or 100 ms, before the next client is served.
+        - ``shared``: True makes a reader. Readers share the lock with each other, but not with an
+          exclusive holder.
+        - ``fair``: True serves all waiters in FIFO order. By default (False), the callers of one
+          client take turns, for up to 16 callers or 100 ms, before the next client is served.
         - ``metadata``: a short text that ``inspect`` shows. Default: host, process id, language.
         - ``group``: the lock's group in ``stats``. Default: the name up to its first ``/``.
 
@@ -188,7 +192,7 @@ class Client:
         """Creates a reentrant lock, owned by the current task, or by the thread if no task runs.
 
         It takes the options of ``lock``. The owner may acquire it again, also through another
-        ``rlock`` of this client and name, and must release it as often. Each acquire returns a
+        ``rlock`` of this client and name, and must release it as many times. Each acquire returns a
         lease that releases exactly that hold. An owner with a shared lease can't acquire an
         exclusive one, and gets InvalidArgument.
 
@@ -203,10 +207,11 @@ class Client:
         """Takes over the lease behind a string from ``Lease.detach``. Only one resume succeeds.
 
         The new lease has a full ttl and a higher token, and isn't reentrant. It keeps the options
-        ``ttl``, ``renew`` and ``group``, and the rest of ``min_hold``. ``max_hold`` starts again.
+        ``ttl``, ``renew`` and ``group``, and the remainder of ``min_hold``, whereas ``max_hold``
+        starts again.
 
-        Raises LockLost if the lease was resumed before, or has ended. Raises InvalidArgument if the
-        string is damaged, or comes from another kind of backend, prefix or collection. The other
+        Raises LockLost if the lease was already resumed or has ended, and InvalidArgument if the
+        string is damaged or comes from another kind of backend, prefix or collection. The other
         errors are those of ``acquire`` without a timeout.
         """
         return wait_for_lease(self._resume_call(detached), lambda new: Lease(new, self._native))
@@ -231,9 +236,9 @@ class Client:
         return from_json(LockInfo, await run(self._native.inspect(name)))
 
     def list(self) -> builtins.list[LockInfo]:
-        """Returns all names of this backend and prefix that are held.
+        """Returns all locks of this backend and prefix that have a holder or a waiter.
 
-        It reads all keys, so use it only by hand.
+        This scans all keys, so use it only for administration.
         """
         return from_json(list[LockInfo], wait(self._native.list()))
 
@@ -251,8 +256,8 @@ class Client:
     def guarantees(self) -> builtins.list[Guarantee]:
         """Returns the deployment's guarantees, as reported by its servers.
 
-        Do locks survive a restart, a full memory, a failover? Some servers don't reveal
-        everything.
+        They say if locks survive a restart, memory pressure and a failover, as far as the servers
+        reveal their settings.
         """
         return from_json(list[Guarantee], wait(self._native.guarantees()))
 
@@ -265,8 +270,8 @@ class Client:
 
         Returns False if there were none.
 
-        For emergencies only: a former holder finds out later. Until then, two holders may believe
-        that they hold the lock.
+        Use it only in emergencies, because the former holder keeps working alongside the next one
+        until it finds out.
         """
         return bool(wait(self._native.force_release(name)))
 
@@ -275,15 +280,16 @@ class Client:
         return bool(await run(self._native.force_release(name)))
 
     def close(self, *, force: bool = False) -> None:
-        """Ends all waits and new requests with Closed, and closes the connections once the last
+        """Ends all waits and rejects new requests with Closed. The connections close after the last
         lease has ended.
 
         Held leases work as before, so running work keeps its lock. The call logs one warning that
-        names such locks, but doesn't wait for them, so it returns within 500 ms. You can close a
-        client twice.
+        names such locks, but doesn't wait for them, so it returns within 500 ms. Closing a client
+        again is harmless.
 
         ``force=True`` also releases all leases. Their holders see a loss, but another holder can
-        enter before they stop. So use it where no work can be left, such as in a test's fixture.
+        enter before they stop, so use it only where no work can be left, such as in a test's
+        fixture.
         """
         if force or not self.closed:
             wait(self._native.close(force))

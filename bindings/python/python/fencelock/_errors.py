@@ -10,15 +10,15 @@ from ._python310 import add_note
 class FencelockError(Exception):
     """The base of all errors of this package.
 
-    The message is one line that names the lock and the remedy. Passwords never appear in it.
-    ``code`` is the stable code, the same in every language.
+    The message is one line that names the lock and the fix, and never contains a password. ``code``
+    is a stable error code, the same in every language.
     """
 
     code: ClassVar[str] = "INTERNAL"
 
 
 class LockTimeout(FencelockError, TimeoutError):
-    """The wait for the lock reached its timeout. It leaves nothing behind.
+    """The wait for the lock timed out, and left nothing behind.
 
     ``holder`` is the holder at that time, or None if the lock was just free or the backend didn't
     reply in time. ``ahead`` is the number of waiters ahead of this one in the queue.
@@ -31,8 +31,7 @@ class LockTimeout(FencelockError, TimeoutError):
 
 
 class LockLost(FencelockError):
-    """The lease passed its deadline, or the backend reports that the lock is no longer yours.
-    Final."""
+    """The lease is lost for good, because its deadline has passed or the backend has dropped it."""
 
     code = "LOST"
 
@@ -44,7 +43,7 @@ class Cancelled(FencelockError):
 
 
 class Closed(FencelockError):
-    """The client has been closed, or the process is ending."""
+    """The client has been closed, or the process is exiting."""
 
     code = "CLOSED"
 
@@ -56,7 +55,7 @@ class Forked(FencelockError):
 
 
 class InvalidArgument(FencelockError, ValueError):
-    """A name, option, timeout or URL is not allowed. The message lists the allowed values."""
+    """A name, option, timeout or URL is invalid. The message lists the allowed values."""
 
     code = "INVALID_ARGUMENT"
 
@@ -87,7 +86,7 @@ class AuthFailed(FencelockError):
 
 
 class Conflict(FencelockError):
-    """The backend has other data under the key of the lock. fencelock left it untouched."""
+    """The lock's key contains other data, which fencelock has left untouched."""
 
     code = "CONFLICT"
 
@@ -95,7 +94,7 @@ class Conflict(FencelockError):
 class Unfenced(FencelockError):
     """Code in a ``transaction`` block ran, or would have run, outside the fenced transaction.
 
-    Earlier writes of the block may be stored, so don't retry blindly.
+    Earlier writes of the block may have been committed, so don't retry blindly.
     """
 
     code = "UNFENCED"
@@ -129,7 +128,7 @@ for _class in FencelockError, NotOwner, *_CLASSES:
 
 @functools.lru_cache(maxsize=32)
 def _parse_holder(text: str) -> HolderInfo:
-    """Caches the result, because the timeouts of a crowd all name the same holder."""
+    """Caches the result, because the timeouts of many waiters all name the same holder."""
     return from_json(HolderInfo, text)
 
 

@@ -5,8 +5,8 @@ Daemon threads keep running until then, so an earlier release would free a lock 
 
 import atexit
 
-# `logging` registers its exit function when it is imported. fencelock's function must run before
-# that one, because it still writes warnings. So fencelock must register its function later.
+# `logging` registers its exit function on import. fencelock's function still logs warnings, so it
+# must run before that one, and must therefore be registered later.
 import logging  # noqa: F401
 import os
 import sys

@@ -1,4 +1,4 @@
-"""The reports of a client: locks, numbers and guarantees."""
+"""The reports of a client: lock state, stats and guarantees."""
 
 import json
 from dataclasses import dataclass
@@ -9,7 +9,7 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class WaiterInfo:
-    """One waiter of a queue."""
+    """A waiter in a lock's queue."""
 
     owner: str
     """The owner id, 32 hexadecimal digits."""
@@ -18,7 +18,7 @@ class WaiterInfo:
     metadata: str | None
     """The ``metadata`` of the waiter's lock."""
     trace: str | None = None
-    """The trace that waits, in the format of the header ``traceparent``."""
+    """The waiter's trace context, as a ``traceparent`` header."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,12 +40,12 @@ class HolderInfo:
     metadata: str | None
     """The ``metadata`` of the holder's lock."""
     trace: str | None = None
-    """The trace that acquired the lease, in the format of the header ``traceparent``."""
+    """The holder's trace context at the acquire, as a ``traceparent`` header."""
 
 
 @dataclass(frozen=True, slots=True)
 class LockInfo:
-    """The state of one name at one instant, as the backend knew it.
+    """A snapshot of a lock's state in the backend.
 
     It may be out of date when you read it, so never base decisions on it. Fields such as ``owner``
     and ``token`` are those of the first holder.
@@ -67,73 +67,71 @@ class LockInfo:
     metadata: str | None
     """The ``metadata`` of the holder's lock."""
     queue: tuple[WaiterInfo, ...]
-    """The server's waiters in the order of service, and then this client's local waiters."""
+    """The server's waiters in queue order, followed by this client's local waiters."""
     holders: tuple[HolderInfo, ...] = ()
-    """All leases of the name, the oldest first."""
+    """All leases of the name, oldest first."""
 
 
 @dataclass(frozen=True, slots=True)
 class Bucket:
-    """Spans of time of about the same length."""
+    """One bucket of a histogram."""
 
     up_to_ms: int | None
-    """The longest span in this bucket, in milliseconds; None for the last bucket."""
+    """The bucket's upper bound in milliseconds; None for the last bucket."""
     count: int
-    """The number of spans."""
+    """The number of samples."""
     sum_ms: float
-    """Their total length in milliseconds."""
+    """The sum of the samples, in milliseconds."""
 
 
 @dataclass(frozen=True, slots=True)
 class Histogram:
-    """Spans of time, sorted into buckets."""
+    """A histogram of durations."""
 
     buckets: tuple[Bucket, ...]
-    """The buckets, the shortest spans first."""
+    """The buckets, in ascending order."""
 
     @property
     def count(self) -> int:
-        """The number of all spans."""
+        """The total number of samples."""
         return sum(bucket.count for bucket in self.buckets)
 
     @property
     def sum_ms(self) -> float:
-        """The length of all spans together, in milliseconds."""
+        """The sum of all samples, in milliseconds."""
         return sum(bucket.sum_ms for bucket in self.buckets)
 
 
 @dataclass(frozen=True, slots=True)
 class Stats:
-    """The numbers of the locks of one group, since the client connected."""
+    """The metrics of one group of locks, since the client connected."""
 
     group: str
     """The option ``group`` of the locks, or their names up to the first ``/``."""
     waiting: int
-    """The number of waiters that wait now."""
+    """The current number of waiters."""
     held: int
-    """The number of leases held now."""
+    """The current number of held leases."""
     expired: int
-    """The number of leases lost because they expired: no renewal came in time, or ``max_hold`` was
-    over."""
+    """The number of leases that expired, for lack of a timely renewal or at ``max_hold``."""
     revoked: int
     """The number of leases that the backend ended early."""
     renewal_failures: int
-    """The number of failed renewals. Each one is tried again."""
+    """The number of failed renewals, each of which is retried."""
     wait_time: dict[str, Histogram]
-    """The length of waits, by outcome: ``acquired``, ``timeout``, ``cancelled`` or
-    ``unavailable``."""
+    """Wait times by outcome: ``acquired``, ``timeout``, ``cancelled`` or ``unavailable``."""
     use_time: Histogram
-    """The time for which ended leases were held."""
+    """Hold times of the leases that have ended."""
 
 
 @dataclass(frozen=True, slots=True)
 class Guarantee:
-    """One event that a deployment may suffer, and its consequence for locks."""
+    """A failure that a deployment may suffer, and its consequence for locks."""
 
     subject: str
     """The subject, such as ``restart``, ``memory`` or ``failover``."""
     safety: Literal["safe", "unknown", "risk"]
-    """``risk`` if the event can end a lock early, so that two holders have it for a while."""
+    """``risk`` if the event can end a lock early, so that two holders overlap."""
     text: str
     """The consequence, in one sentence."""
     remedy: str | None

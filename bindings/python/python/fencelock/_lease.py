@@ -48,8 +48,8 @@ class Lost:
         """Waits until the lease is lost. That happens by its deadline, even if the server doesn't
         reply.
 
-        ``timeout`` in seconds, None = wait forever. Returns True if the lease was lost. Returns
-        False if the time is over, or the lease was released. Raises InvalidArgument, Forked.
+        ``timeout`` is in seconds, and None waits forever. Returns True if the lease was lost, and
+        False after the timeout or a release. Raises InvalidArgument or Forked.
         """
         return self._report(wait(self._watch.wait_lost(timeout)))
 
@@ -69,8 +69,7 @@ class Lost:
 class Lease(Transactional):
     """A held lock. Any code that has the lease may release it, from any thread.
 
-    You can use it as a block: ``with lock.acquire(timeout=5) as lease``, and the same with
-    ``async``.
+    You can use it in ``with`` or ``async with``: ``with lock.acquire(timeout=5) as lease``.
 
     Dropping the lease doesn't release the lock, because the work under the lock may still be
     running. You get a warning once ``lock.release()`` can't reach the lease either. The lock then
@@ -115,9 +114,8 @@ class Lease(Transactional):
     def token(self) -> int:
         """The fencing token: strictly greater than every earlier token of this name.
 
-        Only tokens of exclusive locks show which holder is newer. Readers and holders of a
-        semaphore exist next to each other, so your database must not reject the lower one of their
-        tokens.
+        Only the tokens of exclusive locks show which holder is newer. Readers and holders of a
+        semaphore run concurrently, so your database must not reject the lower of their tokens.
         """
         return self._native.token
 
@@ -130,7 +128,7 @@ class Lease(Transactional):
     def held(self) -> bool:
         """True while the lock is yours. Computed from the clock, without I/O.
 
-        Exact even right after a pause of the whole process. False in a forked child.
+        It's correct even right after a pause of the whole process, and False in a forked child.
         """
         if not (is_held := self._native.held):
             self._note_loss_seen()
@@ -156,13 +154,12 @@ class Lease(Transactional):
         self._native.check()
 
     def renew(self, ttl: float | timedelta | None = None) -> None:
-        """Sets the lease to a full ttl from now. You need it only with ``renew=False``.
+        """Extends the lease to a full ttl from now. You need it only with ``renew=False``.
 
-        ``ttl`` in seconds, None = the lock's own. A lease that already lasts longer is not
-        shortened.
+        ``ttl`` is in seconds, and defaults to the lock's own. A renewal never shortens a lease.
 
-        Raises LockLost when the lock is no longer yours. Raises Unavailable after an outage of
-        30 s; the lease then lasts until its deadline. Raises Forked.
+        Raises LockLost if the lock is no longer yours, and Forked in a forked child. After an
+        outage of 30 s it raises Unavailable, and the lease lasts until its deadline.
         """
         with self._noting_loss():
             wait(self._native.renew(ttl))
@@ -175,12 +172,14 @@ class Lease(Transactional):
     def detach(self) -> str:
         """Stops the renewals, and returns a string for ``Client.resume`` in any process.
 
-        The lock stays held for a full ttl. For more time, call ``renew(ttl)`` first. The string
-        contains no credentials. Afterwards, releasing this lease or leaving its block does nothing.
+        The lock stays held for a full ttl, so call ``renew(ttl)`` first if you need longer. The
+        string contains no credentials. Afterwards, releasing this lease or leaving its block does
+        nothing.
 
         Raises Unsupported unless this is an exclusive lease of one name, on Redis without a quorum,
         MongoDB or ``memory:``. Raises InvalidArgument inside a ``transaction``, or if you hold an
-        ``rlock`` twice. Raises the errors of ``renew``. A failed call doesn't end the lease.
+        ``rlock`` twice. The other errors are those of ``renew``, and a failed call doesn't end the
+        lease.
         """
         with self._detaching():
             return str(wait(self._native.detach()))
@@ -210,12 +209,12 @@ class Lease(Transactional):
     def release(self) -> None:
         """Releases the lock and hands it to the next waiter.
 
-        ``held`` is False from the call on. You may call it again: after a success it does nothing,
-        after an error it asks the backend again.
+        ``held`` is False as soon as you call it. A second call does nothing after a success, and
+        retries after an error.
 
-        Raises LockLost when the lease had ended before; at once, without I/O, when fencelock knows
-        that. Raises Unavailable when an outage outlasts the lease, or lasts for 30 s. The release
-        then continues in the background until the deadline. Raises Forked.
+        Raises LockLost if the lease had already ended, without I/O if fencelock knows that. Raises
+        Unavailable if an outage outlasts the lease or lasts for 30 s, in which case the release
+        continues in the background until the deadline. Raises Forked in a forked child.
         """
         self._release(ends_block=False)
 

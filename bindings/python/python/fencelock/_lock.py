@@ -31,7 +31,7 @@ Result = TypeVar("Result")
 
 
 class Lock(Transactional):
-    """A lock: a name plus options. Creating a lock doesn't acquire anything.
+    """A distributed lock. Creating a lock object doesn't acquire anything.
 
     ``Client.lock`` returns it. You can use it repeatedly, and share it between threads and tasks,
     which then exclude each other. Only a lock from ``Client.rlock`` is reentrant.
@@ -44,14 +44,14 @@ class Lock(Transactional):
         @lock
         def function(): ...
 
-    Entering acquires the lock. It raises the errors of ``acquire``, and the body then doesn't run.
+    Entering acquires the lock. If that fails, you get an error of ``acquire``, and the body doesn't
+    run.
 
     Leaving releases the lock, and raises ``LockLost`` if the lease was lost. If the body raised an
     error, you get that error, with the loss attached. If the backend doesn't reply to the release,
-    you get a warning in the log instead of an error. The release then continues in the background
-    until the deadline.
+    fencelock only logs a warning, and retries in the background until the deadline.
 
-    In an ``async with``, the loss of the lease cancels the task that runs the body. The block then
+    In an ``async with``, the loss of the lease cancels the task that runs the body, and the block
     raises ``LockLost``.
     """
 
@@ -93,22 +93,23 @@ class Lock(Transactional):
     def acquire(
         self, blocking: bool | None = None, timeout: Timeout = LOCK_TIMEOUT
     ) -> Lease | Literal[False]:
-        """Waits for the lock, without the GIL, and returns the lease. Ctrl-C works.
+        """Waits for the lock and returns the lease. The wait releases the GIL, and Ctrl-C ends it.
 
-        ``blocking=False`` works like ``try_acquire``, but returns False if the lock is busy.
+        ``blocking=False`` works like ``try_acquire``, but returns False if the lock is taken.
 
-        ``timeout`` in seconds or as a timedelta: 0 = one attempt, None = wait forever, default =
-        the lock's own. Next to ``blocking``, -1 means None, as in ``threading``. The first attempt
-        always gets its reply, within the request timeout. Apart from that, the call returns within
-        ``timeout`` + 50 ms.
+        ``timeout`` is in seconds or a timedelta, and defaults to the lock's own. 0 makes one
+        attempt and None waits forever, as does -1 if you also pass ``blocking``, like in
+        ``threading``. The call returns within ``timeout`` + 50 ms, except that the first attempt
+        waits up to the request timeout for its reply.
 
-        Raises LockTimeout where ``threading`` returns False after a wait. Raises AuthFailed,
-        Conflict, Unsupported, Closed, InvalidArgument. Raises Unavailable when an outage lasts
-        until the timeout, or for 30 s without one. A failed acquire leaves nothing behind.
+        Raises LockTimeout where ``threading`` would return False after a wait, and Unavailable if
+        an outage lasts until the timeout, or for 30 s without one. It can also raise AuthFailed,
+        Conflict, Unsupported, Closed or InvalidArgument. A failed acquire leaves nothing behind.
 
         Without a timeout, it raises InvalidArgument instead of waiting forever for an enclosing
         block of the same thread and client. In a coroutine, use ``async with``, because this call
-        blocks the event loop. It raises InvalidArgument instead of waiting for a task of that loop.
+        blocks the event loop, and raises InvalidArgument instead of waiting for a task of that
+        loop.
         """
         owner, timeout = current_owner(), self._check_timeout(blocking, timeout)
         if blocking is False:
@@ -145,7 +146,7 @@ class Lock(Transactional):
     ) -> Coroutine[Any, Any, Lease | Literal[False]]:
         """``acquire`` for asyncio. The owner is the task that calls it.
 
-        It never blocks the loop. A cancelled call leaves nothing behind.
+        It never blocks the loop, and a cancelled call leaves nothing behind.
         """
         timeout = self._check_timeout(blocking, timeout)
         if blocking is False:
@@ -177,7 +178,7 @@ class Lock(Transactional):
     def try_acquire(self) -> Lease | None:
         """Acquires the lock if it is free and has no waiters, else returns None.
 
-        It never queues. Raises the errors of ``acquire``, except LockTimeout.
+        It never queues, and raises the same errors as ``acquire``, except LockTimeout.
         """
         owner = current_owner()
         if self._is_upgrade(self._latest_hold(owner)):
@@ -312,25 +313,27 @@ class Lock(Transactional):
     ) -> Callable[Arguments, Result | None]: ...
 
     def skip_if_locked(self, function: Callable[..., Any]) -> Callable[..., Any]:
-        """Decorates a function as the lock itself does, but a call returns None if it's busy.
+        """Decorates a function as the lock itself does, but returns None if the lock is taken.
 
         ::
 
             @client.lock("nightly", max_hold=3600).skip_if_locked
             def clean_up(): ...
 
-        Use it for periodic jobs. A queue would count a skipped job as done, even if the holder of
-        the lock has died, so let such a job raise LockTimeout and retry it.
+        Use it for periodic jobs. A task queue would count a skipped job as done, even if the holder
+        of the lock has died, so let such a job raise LockTimeout and retry it.
 
-        A call only waits if the lock has a ``timeout``. It logs a skip at the level INFO. It still
-        raises Unavailable in an outage, and all errors of the function.
+        A call only waits if the lock has a ``timeout``, and a skip is logged at INFO level. It
+        still raises Unavailable in an outage, and any error of the function.
         """
         lock = self._derive(self._native.names, timeout=self._native.timeout or 0)
         return lock._decorate(function, skips=True)
 
     def _decorate(self, function: Callable[..., Any], skips: bool) -> Callable[..., Any]:
         if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
-            raise TypeError(f"lock {self._name}: a generator can't be decorated, use a block in it")
+            raise TypeError(
+                f"lock {self._name}: a generator can't be decorated; use `with` inside it"
+            )
         lock_for = self._for_calls_of(function)
 
         @functools.wraps(function)
@@ -428,7 +431,7 @@ class Lock(Transactional):
         if not blocks:
             raise InvalidArgument(
                 f"lock {self._name}: this block was entered in another task or thread; "
-                "use `with lock.acquire() as lease:` where blocks move"
+                "use `with lock.acquire() as lease:` if a block moves between them"
             )
         self._open.remove(blocks[-1])
         owner, lease = blocks[-1]

@@ -94,7 +94,7 @@ def _tls(settings: dict[str, Any], given: dict[str, Any]) -> tuple[str, str, dic
 
 
 def _login(settings: dict[str, Any], given: dict[str, Any], *options: str) -> dict[str, str]:
-    """Returns the login. ``options`` names the user's option, and then those for a password."""
+    """Returns the credentials. ``options`` names the user and then the password options."""
     user, password = settings.get("username"), settings.get("password")
     provider: Any = settings.get("credential_provider")
     is_constant = type(provider).__name__ == "UsernamePasswordCredentialProvider"

@@ -43,7 +43,7 @@ class NameTemplate(string.Formatter):
         converted = super().convert_field(value, conversion)
         if not isinstance(value, str) and re.search(r" at 0x\w+>", format(converted)):
             raise InvalidArgument(
-                f'lock "{self._name}": the text of this {type(value).__name__} has a memory '
+                f'lock "{self._name}": str() of this {type(value).__name__} contains a memory '
                 "address, which differs in each process. Name an attribute, as in {order.id}"
             )
         return converted

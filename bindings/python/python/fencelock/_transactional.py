@@ -104,13 +104,13 @@ class Transactional:
 
             with lock.transaction(engine) as connection: ...
 
-        Other holders wait for your commit in the database, even if the lock expires before. Your
-        database needs a small table for that, which ``fencelock fence postgresql`` prints.
-        Only this transaction is protected, so read and write through the value of the block.
+        Other holders wait for your commit in the database, even if the lock expires first. Your
+        database needs a small table for that, which ``fencelock fence postgresql`` prints. Only
+        this transaction is protected, so read and write through the value of the block.
 
-        A lock is acquired for the block, and is free when the block returns. A lease stays held,
-        and can have several transactions. Both must be exclusive, and may have several names.
-        ``current_lease()`` returns the lease inside the block.
+        A lock is acquired for the block and is free when the block returns, whereas a lease stays
+        held and can run several transactions. Either must be exclusive, and may have several names.
+        Inside the block, ``current_lease()`` returns the lease.
 
         Args:
             target: An engine, session, sessionmaker or connection of SQLAlchemy, a connection or
@@ -120,9 +120,9 @@ class Transactional:
             **options: These are all optional.
 
                 - ``timeout`` in seconds limits the waits for the lock, the pool and the fence row.
-                  A blocking SQLAlchemy pool keeps its own limit. None = forever, but 5 to 30 s if
-                  the holder may be waiting for this caller. The default is the lock's own, and
-                  None for a lease.
+                  A blocking SQLAlchemy pool keeps its own limit. None waits forever, but only 5 to
+                  30 s if the holder may be waiting for this caller. The default is the lock's own,
+                  and None for a lease.
                 - ``evict_stale=True`` ends the database session of an earlier holder that has lost
                   the lock and still blocks the fence row.
                 - ``commit=False`` leaves the commit to you, and needs your own session or
@@ -130,10 +130,12 @@ class Transactional:
                   body raises in a transaction that was already open, you must roll back.
                 - ``refresh=False`` keeps the loaded objects of a SQLAlchemy session, whose values
                   may be older than the lock. By default, the block expires them.
-                - ``unfenced`` lists the engines among a session's further binds that need no fence.
+                - ``unfenced`` lists the engines among a session's additional binds that need no
+                  fence.
 
-        The block commits, or rolls back if the body raises. That includes earlier work in an open
-        transaction. An open transaction at a snapshot level raises InvalidArgument instead.
+        The block commits, or rolls back if the body raises, including any earlier work in an open
+        transaction. An open transaction at a snapshot isolation level raises InvalidArgument
+        instead.
 
         A nested block on the same target never commits, and keeps its lock until the outermost
         block ends. If it fails and you catch its error, the outermost block raises Unfenced.

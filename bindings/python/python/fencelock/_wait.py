@@ -1,4 +1,4 @@
-"""Waits for calls, on a thread or in a greenlet. Under gevent and eventlet, the others continue."""
+"""Waits for calls on a thread, or in a greenlet of gevent or eventlet without blocking others."""
 
 import importlib
 import os

@@ -4,8 +4,8 @@
 
     fencelock.opentelemetry.instrument(client)
 
-It needs the package ``opentelemetry-api``. Traces need no call. Each lock that you acquire in an
-active span carries the trace of that span. The span links to the trace that held the lock before.
+It needs the package ``opentelemetry-api``. Tracing needs no setup: a lock that you acquire in an
+active span carries that span's trace, and the span links to the previous holder's trace.
 """
 
 from collections.abc import Callable, Iterable

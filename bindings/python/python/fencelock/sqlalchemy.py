@@ -27,9 +27,9 @@ def fence_table(metadata: MetaData, dialect: str) -> Table:
 
         fence_table(Base.metadata, "postgresql")
 
-    ``dialect`` is your production database: ``postgresql``, ``mysql``, ``mariadb`` or ``sqlite``.
-    Any other name raises Unsupported. Each variant also works on SQLite, for your tests. The table
-    ignores the metadata's schema, because the fence looks for it in the connection's default.
+    ``dialect`` is your production database: ``postgresql``, ``mysql``, ``mariadb`` or ``sqlite``,
+    and any other name raises Unsupported. Each variant also works on SQLite, for your tests. The
+    table ignores the metadata's schema, because the fence looks for it in the connection's default.
     """
     _native.fence_table(dialect)  # checks the name
     columns: list[Column[Any]] = [Column("token", BigInteger, nullable=False)]

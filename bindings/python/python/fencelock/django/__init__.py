@@ -1,4 +1,4 @@
-"""``atomic`` with a lock for Django. It excludes other holders until the commit.
+"""Django's ``atomic`` with a lock, which excludes other holders until the commit.
 
     from fencelock.django import atomic
 
@@ -37,8 +37,8 @@ def atomic(
     Use it as a decorator, or as a block that gives you the lease. In an async view, put it in a
     function that you call with ``sync_to_async``.
 
-    Only the transaction on the alias ``using`` is protected. Load your objects inside the block,
-    from that alias. The block's queries bypass django-cachalot.
+    Only the transaction on the alias ``using`` is protected, so load your objects from that alias
+    inside the block. The block's queries bypass django-cachalot.
 
     The lock stays held while the ``on_commit`` callbacks of the block's own commit run. Inside
     Django's ``atomic``, the block is a savepoint, and releases the lock at its end. The fence row
@@ -52,8 +52,8 @@ def atomic(
             works as in ``Lock.transaction``. Django's pool keeps its own limit.
         evict_stale: Ends the database session of an earlier holder that has lost the lock.
 
-    Raises the errors of ``Lock.transaction``. Raises Unfenced if the body has caught a database
-    error after which Django would roll back in silence.
+    Raises the errors of ``Lock.transaction``, and Unfenced if the body has caught a database error
+    after which Django would silently roll back.
     """
     from ..fence.django import DjangoTarget
     from ..fence.transaction import Transaction

@@ -1,4 +1,4 @@
-"""Creates and drops the table of the fences."""
+"""Creates and drops the fence table."""
 
 from django.db import router
 from django.db.backends.base.base import BaseDatabaseWrapper

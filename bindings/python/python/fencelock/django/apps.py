@@ -1,4 +1,4 @@
-"""The Django app, which provides the table of the fences."""
+"""The Django app, which provides the fence table."""
 
 from typing import Any
 

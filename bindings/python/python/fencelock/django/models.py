@@ -1,4 +1,4 @@
-"""The table of the fences, as a model."""
+"""The fence table, as a model."""
 
 from typing import Any
 
@@ -15,7 +15,7 @@ class NameField(models.TextField):
 class Fence(models.Model):
     """The highest token that has begun a transaction under a lock.
 
-    The model is unmanaged, because fencelock has the table's SQL. So ``flush`` keeps the rows.
+    The model is unmanaged, because fencelock has the table's SQL, so ``flush`` keeps the rows.
     """
 
     name = NameField(primary_key=True)

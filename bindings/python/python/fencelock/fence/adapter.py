@@ -18,7 +18,7 @@ Handle = TypeVar("Handle")
 
 
 class Adapter(Protocol[Handle]):
-    """A target of ``Lock.transaction`` for a library that fencelock doesn't know.
+    """A target of ``Lock.transaction`` for a library that fencelock has no built-in support for.
 
     A nested block joins the transaction if its adapter is equal to the outer block's.
     """
@@ -30,13 +30,13 @@ class Adapter(Protocol[Handle]):
     def transaction(self) -> AbstractContextManager[Handle]:
         """Returns a block that begins a transaction, and commits or rolls back at its end.
 
-        Your body gets the value of this block. fencelock may call this again before the body runs.
-        If the library already has a transaction open, raise an error instead of making a savepoint.
-        The ``timeout`` can't interrupt this call, so limit the wait in your pool.
+        Your code gets the value of this block, and fencelock may call the method again before the
+        body runs. If the library already has a transaction open, raise an error instead of making a
+        savepoint. The ``timeout`` can't interrupt this call, so limit the wait in your pool.
         """
 
     def execute(self, connection: Handle, sql: str, values: Sequence[str], /) -> Any:
-        """Executes SQL in that transaction. Its placeholder is ``?``.
+        """Executes SQL in that transaction, with ``?`` as the placeholder.
 
         Returns the first row as a sequence or a mapping, or None if there is no row.
         """

@@ -331,7 +331,7 @@ class Block:
         self.shared.pin(self.lease, fence)
         await connection.write(fence, self.lease, start)
         connection.unverified[self] = fence
-        # A holder that finds SQLite busy gives its lock back.
+        # A holder that finds SQLite busy releases its lock.
         if connection.dialect != "sqlite" and (record := connection.record(self.lease)):
             uncommitted.remember(record, id(connection.handle), *self._keys())
 

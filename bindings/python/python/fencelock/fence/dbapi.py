@@ -1,7 +1,7 @@
 """Connections and pools of the drivers for PostgreSQL, MySQL and SQLite, blocking or asynchronous.
 
 DB-API doesn't say which database a connection uses, or if a transaction is open. The attributes of
-the connection show both, even through a proxy. An object without them is refused.
+the connection show both, even through a proxy. An object without them is rejected.
 
 A driver doesn't report the body's statements, so the block always verifies before the commit.
 """
@@ -97,7 +97,7 @@ class PsycopgConnection(DriverConnection):
         if self.driver.info.pipeline_status:
             raise InvalidArgument(
                 f'lock "{block.name}": a pipeline is open on the connection, and would report too '
-                "late that another holder was faster. Open it inside the block"
+                "late that a newer holder has overtaken you. Open it inside the block"
             )
         return await super().must_join(block)
 
@@ -143,7 +143,7 @@ class AsyncpgConnection(DriverConnection):
     async def roll_back(self) -> None:
         try:
             await self._transaction.rollback()
-        except Exception:  # asyncpg refuses that after a cancelled BEGIN, which may have run
+        except Exception:  # asyncpg rejects that after a cancelled BEGIN, which may have run
             await self.driver.execute("ROLLBACK")
 
 

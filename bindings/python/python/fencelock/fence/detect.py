@@ -8,13 +8,13 @@ from .adapter import AdapterTarget
 from .dbapi import driver_target
 from .target import Target
 
-REFUSALS = {
+REJECTIONS = {
     "django": "use `fencelock.django.atomic(lock)`",
     "motor": "pass a database of pymongo's AsyncMongoClient",
     "redis": "Redis has no such transactions. Check `lease.token` in a Lua script instead, as the "
     "page on databases shows",
 }
-OTHER_REFUSAL = (
+OTHER_REJECTION = (
     "pass an engine or session of SQLAlchemy, a connection or pool of a driver for PostgreSQL, "
     "MySQL or SQLite, or a pymongo database. For other libraries, write a `fencelock.Adapter`"
 )
@@ -31,19 +31,19 @@ def target_for(given: Any, refresh: bool, unfenced: Collection[object]) -> Targe
 
         return sqlalchemy_target(given, refresh, unfenced)
     if unfenced:
-        raise TypeError("unfenced only lists further binds of a SQLAlchemy session")
+        raise TypeError("unfenced only lists additional binds of a SQLAlchemy session")
     if "pymongo" in libraries:
         from .pymongo import MongoTarget
 
         return MongoTarget(given)
-    cure = next((REFUSALS[library] for library in libraries if library in REFUSALS), None)
-    if cure is None:
+    fix = next((REJECTIONS[library] for library in libraries if library in REJECTIONS), None)
+    if fix is None:
         if isinstance(getattr(given, "dialect", None), str) and hasattr(given, "transaction"):
             return AdapterTarget(given)
         if (target := driver_target(given)) is not None:
             return target
     name = f"{libraries[0]}.{given.__class__.__name__}"
-    raise TypeError(f"no fenced transaction can begin on {name}; {cure or OTHER_REFUSAL}")
+    raise TypeError(f"no fenced transaction can begin on {name}; {fix or OTHER_REJECTION}")
 
 
 class MockTarget(Target):

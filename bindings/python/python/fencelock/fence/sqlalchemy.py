@@ -273,8 +273,8 @@ class SessionTarget(SqlalchemyTarget):
             run_blocking(block.add(connection, "joined"))
         except BaseException as error:
             if self._first is not None and handle.engine is not self._first.engine:
-                cure = "If that bind needs no fence, pass unfenced=[engine]"
-                add_note(error, f"The session used {handle.engine.url!r}. {cure}.")
+                fix = "If that bind needs no fence, pass unfenced=[engine]"
+                add_note(error, f"The session used {handle.engine.url!r}. {fix}.")
             block.shared.fail(error)
             raise
 

@@ -40,8 +40,8 @@ class Target:
     def check_block(self, name: str, is_async: bool) -> None:
         """Rejects ``with`` on an asynchronous target, and ``async with`` on a blocking one."""
         if is_async != self.is_async:
-            kind, cure = ("asynchronous", "async with") if self.is_async else ("blocking", "with")
-            raise TypeError(f'lock "{name}": the target of its transaction is {kind}; use `{cure}`')
+            kind, fix = ("asynchronous", "async with") if self.is_async else ("blocking", "with")
+            raise TypeError(f'lock "{name}": the target of its transaction is {kind}; use `{fix}`')
 
     def joins(self, outer: Target) -> bool:
         """Returns True if this target stands for the transaction of an enclosing block."""

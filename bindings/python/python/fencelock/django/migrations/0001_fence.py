@@ -1,5 +1,4 @@
-"""Creates the table of the fences. Each transaction under a lock begins with the row of its
-lock."""
+"""Creates the fence table. Each transaction under a lock begins with the row of its lock."""
 
 from typing import Any
 

@@ -1,1 +1,1 @@
-"""The table of the fences."""
+"""The fence table."""
