@@ -2,7 +2,7 @@
 
 use fencelock::{Error, ErrorKind};
 
-/// An error of the core. The message names the lock and suggests a remedy, in one line.
+/// An error of the core. The message names the lock and suggests a fix, in one line.
 #[derive(Debug, thiserror::Error, uniffi::Error)]
 #[uniffi(flat_error)]
 pub enum FencelockError {
@@ -21,7 +21,7 @@ pub enum FencelockError {
     /// The client or lease belongs to the parent of this forked process.
     #[error("{0}")]
     Forked(Error),
-    /// A name, option, timeout or URL is not allowed.
+    /// A name, option, timeout or URL is invalid.
     #[error("{0}")]
     InvalidArgument(Error),
     /// This version can't use the server, the URL scheme or the stored layout.
@@ -33,13 +33,14 @@ pub enum FencelockError {
     /// The backend rejected the credentials, or they lack a permission that the lock needs.
     #[error("{0}")]
     AuthFailed(Error),
-    /// The backend has other data under the lock's name.
+    /// The lock's key contains other data, which fencelock has left untouched.
     #[error("{0}")]
     Conflict(Error),
     /// A bug in fencelock.
     #[error("{0}")]
     Internal(Error),
-    /// The work of a fenced transaction has left the fence. Earlier writes may be stored.
+    /// The work of a fenced transaction ran outside the fence. Earlier writes may have been
+    /// committed.
     #[error("{0}")]
     Unfenced(Error),
 }

@@ -22,7 +22,7 @@ pub struct LockOptions {
     pub renew: bool,
     /// The longest time that a lease may be held, in seconds.
     pub max_hold: Option<f64>,
-    /// The shortest time for which the name stays taken, in seconds.
+    /// The shortest time for which the lock stays taken, in seconds.
     pub min_hold: Option<f64>,
     /// The number of leases that may exist at the same time; 1 by default.
     pub limit: Option<u32>,
@@ -70,7 +70,7 @@ fn seconds(seconds: Option<f64>, what: &str, expected: &str) -> Result<Option<Du
     seconds.map(|seconds| from_seconds(seconds, what, expected)).transpose()
 }
 
-/// A name plus options.
+/// A lock object, which holds nothing until it is acquired.
 #[derive(uniffi::Object)]
 pub struct Lock {
     pub(crate) lock: operation::Lock,

@@ -70,5 +70,5 @@ pub(crate) fn times<const N: usize>(
 }
 
 fn fault(error: impl std::error::Error + Send + Sync + 'static) -> Error {
-    Error::new(ErrorKind::Internal, "arguments did not cross from Java").with_source(error)
+    Error::new(ErrorKind::Internal, "cannot read the arguments from Java").with_source(error)
 }

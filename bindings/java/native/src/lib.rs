@@ -3,7 +3,7 @@
 //!
 //! It looks up no class and calls no method of Java, because class loaders in fat jars are
 //! unpredictable. None of its threads is ever attached to the JVM, because an attached thread would
-//! keep the JVM from exiting. Only numbers and bytes cross the border, and texts are UTF-8.
+//! keep the JVM from exiting. Only numbers and bytes cross the boundary, and texts are UTF-8.
 //!
 //! Native code waits for a millisecond at most. Longer waits are in Java, where `interrupt` works. The
 //! result of a call is allocated before the call starts, or an `OutOfMemoryError` could leave a lock

@@ -24,7 +24,7 @@ final class Arguments {
             encoded.get(bytes);
             return bytes;
         } catch (CharacterCodingException e) {
-            throw new InvalidArgumentException(what + " cannot be written as UTF-8");
+            throw new InvalidArgumentException(what + " cannot be encoded as UTF-8");
         }
     }
 

@@ -7,7 +7,7 @@ public final class AuthFailedException extends FencelockException {
     /**
      * Creates an exception, for frameworks and tests.
      *
-     * @param message the problem and a remedy
+     * @param message the problem and its fix
      */
     public AuthFailedException(String message) {
         super("AUTH_FAILED", message);

@@ -1,8 +1,7 @@
 package dev.fencelock;
 
 /**
- * The call was cancelled, or its thread was interrupted. After an interrupt, the thread's flag is
- * set.
+ * The call was cancelled, or its thread was interrupted, in which case its interrupt flag is set.
  */
 public final class CancelledException extends FencelockException {
     private static final long serialVersionUID = 1L;
@@ -10,7 +9,7 @@ public final class CancelledException extends FencelockException {
     /**
      * Creates the exception.
      *
-     * @param message the text of the error
+     * @param message the error message
      */
     public CancelledException(String message) {
         super("CANCELLED", message);

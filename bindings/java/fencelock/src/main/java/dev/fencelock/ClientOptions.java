@@ -41,10 +41,10 @@ public final class ClientOptions {
     }
 
     /**
-     * Sets the limit for the first connection, and for an acquire that never gets a reply.
+     * Sets the timeout for the first connection, and for an acquire that never gets a reply.
      *
      * @param limit 1 ms to 1 h; 5 s by default
-     * @return these options with this limit
+     * @return these options with this timeout
      */
     public ClientOptions connectTimeout(Duration limit) {
         Objects.requireNonNull(limit, "connectTimeout");
@@ -52,10 +52,11 @@ public final class ClientOptions {
     }
 
     /**
-     * Sets the limit for one request, and so for a try. Calls with more time repeat their request.
+     * Sets the timeout of one request, and thus of {@code tryAcquire}. Calls with more time retry
+     * the request.
      *
      * @param limit 1 ms to 1 h; 2 s by default, or 10 s on MongoDB
-     * @return these options with this limit
+     * @return these options with this timeout
      */
     public ClientOptions requestTimeout(Duration limit) {
         Objects.requireNonNull(limit, "requestTimeout");
@@ -63,20 +64,20 @@ public final class ClientOptions {
     }
 
     /**
-     * Makes {@code connect} return at once. The first request then connects. This is for a service
-     * that may start before its server.
+     * Makes {@code connect} return at once and connect on the first request, so that a service can
+     * start before its server.
      *
      * @param lazy false by default
-     * @return these options with this choice
+     * @return these options with this setting
      */
     public ClientOptions lazy(boolean lazy) {
         return with("lazy", Boolean.toString(lazy));
     }
 
     /**
-     * Sets the text before the name in the key (Redis).
+     * Sets the key prefix (Redis).
      *
-     * @param prefix a text without NUL, and without braces or with one cluster hash tag; if it is
+     * @param prefix a string without NUL, and without braces or with one cluster hash tag; if it is
      *     empty, the key is the name
      * @return these options with this prefix
      */
@@ -85,7 +86,7 @@ public final class ClientOptions {
     }
 
     /**
-     * Sets the number of replicas that must acknowledge a grant or a renewal before it counts
+     * Sets the number of replicas that must acknowledge an acquire or a renewal before it counts
      * (Redis).
      *
      * @param replicas 0 to 100; 0 by default
@@ -96,8 +97,8 @@ public final class ClientOptions {
     }
 
     /**
-     * Sets the replicas as {@code fl.replicas} does in a URL (Redis). With {@code "auto"}, a grant
-     * waits for one replica if the primary has any online, and renewals never wait.
+     * Sets the replicas as {@code fl.replicas} does in a URL (Redis). With {@code "auto"}, an
+     * acquire waits for one replica if the primary has any online, and renewals never wait.
      *
      * @param replicas {@code "auto"}, or a number as for {@link #replicas(int)}
      * @return these options with this value
@@ -107,8 +108,8 @@ public final class ClientOptions {
     }
 
     /**
-     * Sets the longest ttl that a lock may have (Redis quorum). A restarted or emptied
-     * server gives no votes for this time. All clients of the servers need the same value.
+     * Sets the longest ttl that a lock may have (Redis quorum). A restarted or flushed server
+     * doesn't vote for this long, so all clients of the servers need the same value.
      *
      * @param longest 3 s to 24 h; 30 s by default
      * @return these options with this limit
@@ -129,7 +130,7 @@ public final class ClientOptions {
     }
 
     /**
-     * Sets the parent node of the locks (ZooKeeper). The node is below the chroot of the URL.
+     * Sets the parent node of the locks (ZooKeeper), below the chroot of the URL.
      *
      * @param root an absolute path
      * @return these options with this root
@@ -151,18 +152,18 @@ public final class ClientOptions {
     }
 
     /**
-     * Sets the trusted authorities for the server's certificate, which replace those of the system
-     * (Redis and ZooKeeper with TLS).
+     * Sets the CA certificates that verify the server, in place of the system's (Redis and
+     * ZooKeeper with TLS).
      *
      * @param file a PEM file
-     * @return these options with these authorities
+     * @return these options with these CA certificates
      */
     public ClientOptions tlsCa(String file) {
         return with("tls_ca", file);
     }
 
     /**
-     * Sets the client's certificate (Redis and ZooKeeper with TLS).
+     * Sets the client certificate (Redis and ZooKeeper with TLS).
      *
      * @param certificate a PEM file with the certificate and its intermediate certificates
      * @param key a PEM file with its private key
@@ -175,7 +176,7 @@ public final class ClientOptions {
     /**
      * Sets the user name for the servers, which replaces the one in the URL unless it is empty.
      *
-     * @param username any text
+     * @param username any string
      * @return these options with this user name
      */
     public ClientOptions username(String username) {
@@ -186,7 +187,7 @@ public final class ClientOptions {
      * Sets the password for the servers, which replaces the one in the URL unless it is empty. It
      * needs no percent-encoding, and never appears in a message.
      *
-     * @param password any text
+     * @param password any string
      * @return these options with this password
      */
     public ClientOptions password(String password) {
@@ -194,8 +195,8 @@ public final class ClientOptions {
     }
 
     /**
-     * Sets a file with the password, which replaces a password in the URL. Each new connection reads
-     * it again, like the TLS files.
+     * Sets a file with the password, which replaces a password in the URL. The file is reread for
+     * each new connection, like the TLS files.
      *
      * @param file the path of the file
      * @return these options with this file
@@ -205,12 +206,12 @@ public final class ClientOptions {
     }
 
     /**
-     * Sets the user and the password for the sentinels (Redis). The user and the password in the
-     * URL are for the Redis servers themselves.
+     * Sets the credentials for the sentinels (Redis), since those in the URL are for the Redis
+     * servers themselves.
      *
      * @param user the user; null if the sentinels only ask for a password
      * @param password the password
-     * @return these options with this user
+     * @return these options with these credentials
      */
     public ClientOptions sentinelAuth(String user, String password) {
         ClientOptions options = with("sentinel_password", password);

@@ -1,13 +1,13 @@
 package dev.fencelock;
 
-/** The backend has other data under the lock's key. fencelock left that data untouched. */
+/** The lock's key contains other data, which fencelock has left untouched. */
 public final class ConflictException extends FencelockException {
     private static final long serialVersionUID = 1L;
 
     /**
      * Creates an exception, for frameworks and tests.
      *
-     * @param message the problem and a remedy
+     * @param message the problem and its fix
      */
     public ConflictException(String message) {
         super("CONFLICT", message);

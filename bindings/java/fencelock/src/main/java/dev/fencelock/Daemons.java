@@ -31,8 +31,9 @@ final class Daemons {
                     .getConstructor(ThreadGroup.class, Runnable.class, String.class, long.class, boolean.class)
                     .newInstance(null, work, name, 0L, false);
         } catch (ReflectiveOperationException onJava8) {
-            // Java 8 has no public way to refuse the values. Callbacks of other callers would see them,
-            // such as the first caller's login. This only changes the library's own, unstarted thread.
+            // Java 8 has no public way to opt out of the values. Callbacks of other callers would
+            // see them, such as the first caller's login. This only changes the library's own,
+            // unstarted thread.
             Thread thread = new Thread(work, name);
             try {
                 Field inherited = Thread.class.getDeclaredField("inheritableThreadLocals");

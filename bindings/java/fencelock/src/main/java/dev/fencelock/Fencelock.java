@@ -12,8 +12,8 @@ import java.util.concurrent.locks.Lock;
 import java.util.concurrent.locks.ReadWriteLock;
 
 /**
- * A client for one backend. It shares its connections, its watchdog and its wake-up channel among
- * all its locks. One client per process is enough, and any thread can call it.
+ * A client for one backend, whose locks share its connections, watchdog and wake-up channel. It is
+ * thread-safe, and one client per process is enough.
  *
  * <pre>{@code
  * try (Fencelock client = Fencelock.connect("redis://127.0.0.1/")) {
@@ -23,14 +23,14 @@ import java.util.concurrent.locks.ReadWriteLock;
  * }
  * }</pre>
  *
- * <p>The JVM can exit while a client is open or a lease is held. The exit releases all leases
- * after the last shutdown hook, also those of a closed client, so a hook can wait for your work.
+ * <p>The JVM can exit while a client is open or a lease is held. The exit releases all leases after
+ * the last shutdown hook, including those of a closed client, so a hook can wait for your work.
  *
  * <p>Warnings, such as a lost lease, go to the {@code java.util.logging} logger {@code
  * dev.fencelock}.
  *
  * <p>If the native library can't be loaded, each attempt to connect throws an {@link
- * UnsatisfiedLinkError} that names the cure.
+ * UnsatisfiedLinkError} that explains the fix.
  */
 public final class Fencelock implements AutoCloseable {
     final long handle;
@@ -56,7 +56,7 @@ public final class Fencelock implements AutoCloseable {
     }
 
     /**
-     * Does the same as {@link #connect()} with options.
+     * Works like {@link #connect()}, with options.
      *
      * @param options the options that differ from the defaults and from the URL
      * @return the client
@@ -67,11 +67,12 @@ public final class Fencelock implements AutoCloseable {
 
     /**
      * Connects to a backend: {@code memory:}, {@code file:///dir}, {@code redis://…}, {@code
-     * mongodb://…}, {@code zookeeper://…} and their variants. Makes one handshake and fails fast.
+     * mongodb://…}, {@code zookeeper://…} and their variants. It performs one handshake, so that a
+     * wrong setting fails fast.
      *
-     * @param url the backend
+     * @param url the backend's URL
      * @return the client
-     * @throws InvalidArgumentException if something in the URL is not allowed
+     * @throws InvalidArgumentException if the URL is invalid
      * @throws UnsupportedException if this version can't use that kind of server
      * @throws AuthFailedException if the backend rejects the credentials
      * @throws UnavailableException if the backend doesn't reply within the connect timeout
@@ -82,9 +83,9 @@ public final class Fencelock implements AutoCloseable {
     }
 
     /**
-     * Does the same as {@link #connect(String)} with options.
+     * Works like {@link #connect(String)}, with options.
      *
-     * @param url the backend
+     * @param url the backend's URL
      * @param options the options that differ from the defaults; they take precedence over the URL
      * @return the client
      */
@@ -93,9 +94,9 @@ public final class Fencelock implements AutoCloseable {
     }
 
     /**
-     * Does the same as {@link #connect(String, ClientOptions)} in the background.
+     * Works like {@link #connect(String, ClientOptions)}, but asynchronously.
      *
-     * @param url the backend
+     * @param url the backend's URL
      * @param options the options that differ from the defaults; they take precedence over the URL
      * @return a future; cancelling it ends the attempt
      */
@@ -124,25 +125,25 @@ public final class Fencelock implements AutoCloseable {
     }
 
     /**
-     * Returns a lock with the default options. This doesn't acquire anything:
-     * {@link NamedLock#acquire()} and {@link NamedLock#lock()} do.
+     * Returns a lock with the default options. Nothing is acquired until you call a method such as
+     * {@link NamedLock#acquire()} or {@link NamedLock#lock()}.
      *
      * @param name 1 to 1024 bytes of UTF-8 without NUL, not beginning with {@code ~fl}
      * @return the lock
-     * @throws InvalidArgumentException for other names
+     * @throws InvalidArgumentException if the name is invalid
      */
     public NamedLock lock(String name) {
         return lock(name, LockOptions.defaults());
     }
 
     /**
-     * Returns a lock with options. This doesn't acquire anything. The options have no effect if the
-     * thread already holds the lock and acquires it again.
+     * Returns a lock with options, without acquiring it. The options have no effect if the thread
+     * already holds the lock and acquires it again.
      *
      * @param name 1 to 1024 bytes of UTF-8 without NUL, not beginning with {@code ~fl}
      * @param options the options that differ from the defaults
      * @return the lock
-     * @throws InvalidArgumentException for a name or an option that is not allowed
+     * @throws InvalidArgumentException if a name or an option is invalid
      */
     public NamedLock lock(String name, LockOptions options) {
         return new NamedLock(this, new LockScope(name, options), options);
@@ -155,32 +156,33 @@ public final class Fencelock implements AutoCloseable {
      *
      * @param names one or more names
      * @return the lock; {@link RustLock#tokens} has a token for each name
-     * @throws InvalidArgumentException for other names, or for none
+     * @throws InvalidArgumentException if a name is invalid, or there is none
      */
     public NamedLock lockAll(Collection<String> names) {
         return lockAll(names, LockOptions.defaults());
     }
 
     /**
-     * Does the same as {@link #lockAll(Collection)} with options, which apply to each name.
+     * Works like {@link #lockAll(Collection)}, with options that apply to each name.
      *
      * @param names one or more names
      * @param options the options that differ from the defaults
      * @return the lock
-     * @throws InvalidArgumentException for a name or an option that is not allowed
+     * @throws InvalidArgumentException if a name or an option is invalid
      */
     public NamedLock lockAll(Collection<String> names, LockOptions options) {
         return new NamedLock(this, new LockScope(names, options), options);
     }
 
     /**
-     * Returns a read lock and a write lock of one name. Any number of readers share the name, and a
-     * writer excludes all others. A thread that writes can also read. Other readers then wait until
-     * that thread has released both locks. A thread that reads must stop before it writes.
+     * Returns a read lock and a write lock of one name. Any number of readers share the lock, while
+     * a writer excludes all others. A writer can also take the read lock, in which case other
+     * readers wait until it has released both. A reader must release its lock before it takes the
+     * write lock.
      *
      * @param name 1 to 1024 bytes of UTF-8 without NUL, not beginning with {@code ~fl}
      * @return the locks, which are {@link NamedLock}s
-     * @throws InvalidArgumentException for other names
+     * @throws InvalidArgumentException if the name is invalid
      */
     public ReadWriteLock readWriteLock(String name) {
         NamedLock readLock = lock(name, LockOptions.defaults().shared());
@@ -204,9 +206,9 @@ public final class Fencelock implements AutoCloseable {
      *
      * @param name 1 to 1024 bytes of UTF-8 without NUL, not beginning with {@code ~fl}
      * @return the lock that you hold; {@link RustLock#close} releases it
-     * @throws InvalidArgumentException for other names
-     * @throws CancelledException if the thread is interrupted; its flag is set, and nothing is left
-     *     behind
+     * @throws InvalidArgumentException if the name is invalid
+     * @throws CancelledException if the thread is interrupted; its interrupt flag is set, and
+     *     nothing is left behind
      */
     public RustLock acquire(String name) {
         return lock(name).acquire();
@@ -218,7 +220,7 @@ public final class Fencelock implements AutoCloseable {
      *
      * @param detached the string from {@code detach}
      * @return the lock that you hold; {@link RustLock#close} releases it
-     * @throws LockLostException if the lock was resumed before, has expired or was force-released
+     * @throws LockLostException if the lock was already resumed, has expired or was force-released
      * @throws InvalidArgumentException if the string is damaged, or is for another backend or prefix
      * @throws UnsupportedException if the backend can't detach locks
      * @throws UnavailableException after an outage of 30 s; the lock may then be released
@@ -278,8 +280,8 @@ public final class Fencelock implements AutoCloseable {
     }
 
     /**
-     * Returns all names of this backend and prefix that are held. This reads all keys, so it is a
-     * tool for people and not for programs.
+     * Returns all locks of this backend and prefix that have a holder or a waiter. This scans all
+     * keys, so use it only for administration.
      *
      * @return the state of each name
      * @throws UnavailableException if the backend does not reply
@@ -291,8 +293,8 @@ public final class Fencelock implements AutoCloseable {
     }
 
     /**
-     * Returns the stats of this client in this process, by group of locks. This needs no I/O.
-     * With Micrometer, {@link dev.fencelock.micrometer.FencelockMetrics} exports them.
+     * Returns the stats of this client in this process, by group of locks, without I/O. With
+     * Micrometer, {@link dev.fencelock.micrometer.FencelockMetrics} exports them.
      *
      * @return the stats of each group
      */
@@ -305,9 +307,9 @@ public final class Fencelock implements AutoCloseable {
     }
 
     /**
-     * Returns the guarantees of the deployment. For example, locks may or may not survive a
-     * restart, a full memory or a failover. This asks the servers, and some of them don't reveal
-     * everything.
+     * Returns the guarantees of the deployment, such as whether locks survive a restart, memory
+     * pressure or a failover. This queries the servers, some of which don't reveal all their
+     * settings.
      *
      * @return the guarantee for each event
      * @throws UnavailableException if the backend does not reply
@@ -319,12 +321,12 @@ public final class Fencelock implements AutoCloseable {
     }
 
     /**
-     * Ends all leases of a name, and hands the lock to the next waiter. This is for emergencies
-     * only: a former holder may only find out at its next renewal. Until then, two programs may
-     * believe that they hold the lock.
+     * Ends all leases of a name, and hands the lock to the next waiter. Use it only in emergencies,
+     * because the former holder may not find out until its next renewal, and keeps working
+     * alongside the next holder until then.
      *
      * @param name the name of a lock
-     * @return false if there were none
+     * @return false if there was no lease
      * @throws UnavailableException if the backend does not reply
      * @throws CancelledException if the thread is interrupted
      */
@@ -350,10 +352,10 @@ public final class Fencelock implements AutoCloseable {
     /**
      * Ends all waits and rejects new requests with {@link ClosedException}, but never takes a lock
      * from running work. A held lock is still renewed, and its holder can use, re-enter and release
-     * it as before. The connections close after the last lock.
+     * it as before. The connections close after the last lock has ended.
      *
      * <p>This logs one warning that names the held locks, and returns within 500 ms without waiting
-     * for them. Closing twice is fine. An interrupt does not stop the closing.
+     * for them. It is idempotent, and an interrupt doesn't stop it.
      */
     @Override
     public void close() {
@@ -364,8 +366,8 @@ public final class Fencelock implements AutoCloseable {
      * Closes the client like {@link #close}, and releases all its locks, even if their work is still
      * running. It also works after {@code close}.
      *
-     * <p>The holders see their locks as lost, but another holder can enter before they stop. So use
-     * it where no work can be left, such as at the end of a test.
+     * <p>The holders see their locks as lost, but another holder can enter before they stop, so use
+     * it only where no work can be left, such as at the end of a test.
      */
     public void forceClose() {
         close(true);

@@ -1,8 +1,8 @@
 package dev.fencelock;
 
 /**
- * The base class of all errors of fencelock. The code is stable. The message names the lock and
- * suggests a remedy, in one line. It never contains a password.
+ * The base class of all fencelock errors. Each has a stable code, and a one-line message that names
+ * the lock, suggests a fix, and never contains a password.
  */
 public abstract class FencelockException extends RuntimeException {
     private static final long serialVersionUID = 1L;

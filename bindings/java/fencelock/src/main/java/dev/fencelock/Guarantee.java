@@ -1,6 +1,8 @@
 package dev.fencelock;
 
-/** The effect of one event in the deployment on its locks; see {@link Fencelock#guarantees}. */
+/**
+ * The effect of one kind of failure on the deployment's locks; see {@link Fencelock#guarantees}.
+ */
 public final class Guarantee extends Value {
     private final String subject;
     private final String safety;
@@ -29,7 +31,7 @@ public final class Guarantee extends Value {
 
     /**
      * {@return {@code safe}, {@code unknown} or {@code risk}} At {@code risk}, a lock can be lost
-     * early, and two programs may hold it for a while.
+     * early, so that two holders overlap.
      */
     public String safety() {
         return safety;

@@ -129,8 +129,8 @@ final class HoldRegistry {
         }
 
         /**
-         * Releases the hold. The last hold also releases the lease. After a success, another call does
-         * nothing. After an error, it tries again.
+         * Releases the hold. The last hold also releases the lease. A second call does nothing
+         * after a success, and retries after an error.
          */
         void release(boolean endsBlock) {
             boolean firstRelease = markReleased();

@@ -7,7 +7,7 @@ public final class InternalException extends FencelockException {
     /**
      * Creates an exception, for frameworks and tests.
      *
-     * @param message the problem and a remedy
+     * @param message the problem and its fix
      */
     public InternalException(String message) {
         super("INTERNAL", message);

@@ -4,9 +4,9 @@ import java.time.Duration;
 import java.util.List;
 
 /**
- * The state of one name in the backend, at one instant. It is meant for people and tools. Don't
- * base decisions on it, because it may be outdated when you get it. Parts such as {@code owner} and
- * {@code token} belong to the first holder.
+ * A snapshot of a lock's state in the backend, for diagnostics. Don't base decisions on it, because
+ * it may be outdated when you get it. Properties such as {@code owner} and {@code token} describe
+ * the first holder.
  */
 public final class LockInfo extends Value {
     private final String name;
@@ -58,7 +58,7 @@ public final class LockInfo extends Value {
         return name;
     }
 
-    /** {@return the kind of the holder, or free} */
+    /** {@return the state of the lock} */
     public State state() {
         return state;
     }
@@ -78,7 +78,7 @@ public final class LockInfo extends Value {
         return token;
     }
 
-    /** {@return the time for which it has been held; null if unknown} */
+    /** {@return how long the lock has been held; null if unknown} */
     public Duration held() {
         return held;
     }
@@ -91,7 +91,7 @@ public final class LockInfo extends Value {
         return ttlLeft;
     }
 
-    /** {@return the text that the holder gave; null if none} */
+    /** {@return the holder's metadata; null if none} */
     public String metadata() {
         return metadata;
     }
@@ -101,20 +101,20 @@ public final class LockInfo extends Value {
         return holders;
     }
 
-    /** {@return the server's waiters in the order of service, then this client's local ones} */
+    /** {@return the server's waiters in queue order, followed by this client's local ones} */
     public List<Waiter> queue() {
         return queue;
     }
 
-    /** The kind of a lock's holder. */
+    /** The state of a lock. */
     public enum State {
         /** The lock is free. */
         FREE,
-        /** A lease of fencelock holds the lock. Its program can use any language. */
+        /** A fencelock client, in any language, holds the lock. */
         HELD,
         /**
-         * The last lease was released, but the name stays taken until its
-         * {@link LockOptions#minHold} is over.
+         * The last lease was released, but the lock stays taken until its {@link
+         * LockOptions#minHold} has elapsed.
          */
         COOLDOWN,
         /** A client other than fencelock holds the lock. */
@@ -178,7 +178,7 @@ public final class LockInfo extends Value {
             return token;
         }
 
-        /** {@return the time for which it has been held; null if unknown} */
+        /** {@return how long the lock has been held; null if unknown} */
         public Duration held() {
             return held;
         }
@@ -196,21 +196,21 @@ public final class LockInfo extends Value {
             return limit;
         }
 
-        /** {@return the text that the holder gave; null if none} */
+        /** {@return the holder's metadata; null if none} */
         public String metadata() {
             return metadata;
         }
 
         /**
-         * {@return the trace in which the lock was acquired, in the format of the header {@code
-         * traceparent}; null if none}
+         * {@return the holder's trace context at the acquire, as a {@code traceparent} header; null
+         * if none}
          */
         public String trace() {
             return trace;
         }
     }
 
-    /** One waiter of a queue. */
+    /** A waiter in a lock's queue. */
     public static final class Waiter extends Value {
         private final String owner;
         private final Duration waiting;
@@ -237,19 +237,18 @@ public final class LockInfo extends Value {
             return owner;
         }
 
-        /** {@return the time for which it has been waiting} */
+        /** {@return how long the waiter has been waiting} */
         public Duration waiting() {
             return waiting;
         }
 
-        /** {@return the text that the waiter gave; null if none} */
+        /** {@return the waiter's metadata; null if none} */
         public String metadata() {
             return metadata;
         }
 
         /**
-         * {@return the trace in which it waits, in the format of the header {@code traceparent};
-         * null if none}
+         * {@return the waiter's trace context, as a {@code traceparent} header; null if none}
          */
         public String trace() {
             return trace;

@@ -10,7 +10,7 @@ public final class LockLostException extends FencelockException {
     /**
      * Creates an exception, for frameworks and tests.
      *
-     * @param message the problem and a remedy
+     * @param message the problem and its fix
      */
     public LockLostException(String message) {
         super("LOST", message);

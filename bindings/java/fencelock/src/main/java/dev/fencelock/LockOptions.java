@@ -58,10 +58,10 @@ public final class LockOptions {
      * Sets how long a call waits for the lock, unless the call has its own timeout. This applies to
      * {@link NamedLock#acquire()}, {@link NamedLock#acquireAsync()}, transactions, {@link
      * NamedLock#lock()} and {@link NamedLock#lockInterruptibly()}. They throw {@link
-     * LockTimeoutException} when the time is over. {@code tryAcquire} and {@code tryLock} ignore
-     * this option.
+     * LockTimeoutException} when the timeout expires, whereas {@code tryAcquire} and {@code
+     * tryLock} ignore this option.
      *
-     * @param timeout 0 to 10 years; zero makes one attempt; null = forever, as by default
+     * @param timeout 0 to 10 years; zero makes one attempt; null, the default, waits forever
      * @return these options with this timeout
      */
     public LockOptions timeout(Duration timeout) {
@@ -69,8 +69,8 @@ public final class LockOptions {
     }
 
     /**
-     * Sets the time after which the backend ends a lease that isn't renewed. If a holder crashes,
-     * others wait for this time.
+     * Sets the time after which the backend ends a lease that isn't renewed, and thus how long
+     * others wait if a holder crashes.
      *
      * @param ttl 100 ms to 24 h, rounded down to whole milliseconds
      * @return these options with this ttl
@@ -81,21 +81,21 @@ public final class LockOptions {
     }
 
     /**
-     * Turns the renewal of the lease on or off. The client renews it by default.
+     * Turns automatic renewal on or off. It is on by default.
      *
      * @param renew false for a fixed lease, which ends after its ttl unless you call
      *     {@link RustLock#renew}
-     * @return these options with this choice
+     * @return these options with this setting
      */
     public LockOptions renew(boolean renew) {
         return new LockOptions(timeout, ttl, renew, maxHold, minHold, limit, shared, fair, metadata, group);
     }
 
     /**
-     * Sets the longest time that a lease may be held, even if it is renewed. This guards against a
-     * holder that hangs. The lease is lost when this time is over.
+     * Sets the longest time that a lease may be held. After that time the lease is lost, even if it
+     * is renewed, so that a hung holder can't keep the lock.
      *
-     * @param maxHold at least 100 ms, and independent of the ttl; null = no limit, as by default
+     * @param maxHold at least 100 ms, and independent of the ttl; null, the default, for no limit
      * @return these options with that limit
      */
     public LockOptions maxHold(Duration maxHold) {
@@ -103,12 +103,11 @@ public final class LockOptions {
     }
 
     /**
-     * Sets the shortest time for which the name stays taken, counted from the acquire. If you
-     * release the lock earlier, the release returns at once, but the name stays taken until this
-     * time is over. If all your servers start the same short job, it runs only once. After a crash
-     * of the holder, only the ttl counts.
+     * Sets the shortest time for which the lock stays taken, counted from the acquire. An earlier
+     * release returns at once, but the lock isn't free until this time has elapsed, so a short job
+     * that all your servers start runs only once. If the holder crashes, only the ttl counts.
      *
-     * @param minHold up to 24 h; null = none, as by default
+     * @param minHold up to 24 h; null, the default, for none
      * @return these options with that time
      */
     public LockOptions minHold(Duration minHold) {
@@ -117,8 +116,8 @@ public final class LockOptions {
 
     /**
      * Sets the number of leases of the name that may exist at the same time. With more than one,
-     * the lock is a semaphore. Locks with different limits can share a name. A lease is then
-     * granted if the number of leases stays within the limit of each.
+     * the lock is a semaphore. Locks with different limits can share a name, in which case a lease
+     * is granted if the number of leases stays within the limit of each.
      *
      * @param limit 1 to 1,000,000; by default 1, an exclusive lock
      * @return these options with that limit
@@ -128,8 +127,8 @@ public final class LockOptions {
     }
 
     /**
-     * Makes the lock a reader. Any number of readers share a name, and an exclusive lock excludes
-     * them.
+     * Makes the lock a reader. Readers share the lock with each other, but not with an exclusive
+     * holder.
      *
      * @return these options for a reader
      */

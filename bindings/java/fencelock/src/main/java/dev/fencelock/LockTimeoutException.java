@@ -1,6 +1,6 @@
 package dev.fencelock;
 
-/** The wait for the lock reached its time limit. */
+/** The wait for the lock timed out. */
 public final class LockTimeoutException extends FencelockException {
     private static final long serialVersionUID = 1L;
 
@@ -12,7 +12,7 @@ public final class LockTimeoutException extends FencelockException {
     /**
      * Creates an exception, for frameworks and tests. Its {@link #holder} and {@link #ahead} are null.
      *
-     * @param message the problem and a remedy
+     * @param message the problem and its fix
      */
     public LockTimeoutException(String message) {
         this(message, null, null);

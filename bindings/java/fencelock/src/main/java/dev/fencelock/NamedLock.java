@@ -12,8 +12,8 @@ import java.util.concurrent.locks.Lock;
 import javax.sql.DataSource;
 
 /**
- * A name plus options: a {@link Lock} that all your processes share. Creating one doesn't acquire
- * anything. It replaces a {@code ReentrantLock}, a Redisson {@code RLock} or your own {@code Lock}.
+ * A distributed {@link Lock} that all your processes share, in place of a {@code ReentrantLock}, a
+ * Redisson {@code RLock} or your own {@code Lock}. Creating one doesn't acquire anything.
  *
  * <pre>{@code
  * NamedLock lock = client.lock("orders/42");
@@ -29,27 +29,27 @@ import javax.sql.DataSource;
  * }
  * }</pre>
  *
- * <p>A thread that holds the lock can acquire it again. A thread that holds a shared lock can't
- * wait for an exclusive one of the same name: it gets an {@link InvalidArgumentException}. The
- * client counts the holds of each thread and name, so two objects of one name share the same count.
- * Threads of one JVM exclude each other in the same way as threads of different JVMs.
+ * <p>The lock is reentrant, but a thread that holds a shared lock gets an {@link
+ * InvalidArgumentException} if it waits for an exclusive one of the same name. The client counts
+ * holds by thread and name, so two objects of one name share the same count. Threads of one JVM
+ * exclude each other just as threads of different JVMs do.
  *
- * <p>A thread that has found out about a loss starts afresh, even without {@link #unlock}. It finds
- * out from a {@link LockLostException}, from {@link #lost}, or from a query such as {@link
- * #isHeldByCurrentThread}. Its earlier holds stay lost, so releasing them throws. Inside a fenced
- * transaction of the lost lock, each acquire throws {@link LockLostException}.
+ * <p>Once a thread has found out about a loss, it can acquire the lock again, even without {@link
+ * #unlock}. It finds out from a {@link LockLostException}, from {@link #lost}, or from a query such
+ * as {@link #isHeldByCurrentThread}. Pending releases of the lost lock still throw, and so does
+ * each acquire inside a fenced transaction of the lost lock.
  *
- * <p>A fixed lock ({@link LockOptions#renew renew(false)}) ends after its ttl. Its thread can then
- * acquire it anew, even without {@link #unlock}.
+ * <p>A fixed lock ({@link LockOptions#renew renew(false)}) ends after its ttl, and its thread can
+ * then acquire it again, even without {@link #unlock}.
  *
- * <p>The first attempt always gets its reply, within the request timeout. So a short timeout never
- * fails on a free lock. Apart from that, a wait ends within 50 ms of its timeout.
+ * <p>A wait ends within 50 ms of its timeout, except that the first attempt waits up to the request
+ * timeout for its reply, so that a short timeout never fails on a free lock.
  *
  * <p>All methods that acquire the lock can also throw these exceptions, and then leave nothing
- * behind: {@link UnavailableException} if an outage lasts until the timeout, or
- * for 30 s without one; {@link AuthFailedException}, {@link ConflictException}
- * and {@link UnsupportedException} if the backend says so; {@link ClosedException} if the client is
- * closed, unless the thread already holds the lock.
+ * behind: {@link UnavailableException} if an outage lasts until the timeout, or for 30 s without
+ * one; {@link AuthFailedException}, {@link ConflictException} and {@link UnsupportedException} if
+ * the backend rejects the request; {@link ClosedException} if the client is closed, unless the
+ * thread already holds the lock.
  */
 public final class NamedLock implements Lock, TransactionRunner {
     /** The core's longest wait. {@link Lock} allows longer waits, which are cut to this one. */
@@ -112,9 +112,9 @@ public final class NamedLock implements Lock, TransactionRunner {
      * Waits for the lock, up to its {@link LockOptions#timeout timeout}. The default is forever.
      *
      * @return one hold, which its {@link RustLock#close} releases
-     * @throws LockTimeoutException if the lock has a timeout, and that time is over
-     * @throws CancelledException if the thread is interrupted; its flag is set, and nothing is left
-     *     behind
+     * @throws LockTimeoutException if the lock has a timeout that expires
+     * @throws CancelledException if the thread is interrupted; its interrupt flag is set, and
+     *     nothing is left behind
      * @throws LockLostException if this thread has lost the lock, and hasn't found out yet
      */
     public RustLock acquire() {
@@ -127,8 +127,8 @@ public final class NamedLock implements Lock, TransactionRunner {
      * @param timeout 0 to 10 years; zero makes one attempt, which can succeed
      * @return one hold, which its {@link RustLock#close} releases
      * @throws LockTimeoutException if the timeout expires
-     * @throws CancelledException if the thread is interrupted; its flag is set, and nothing is left
-     *     behind
+     * @throws CancelledException if the thread is interrupted; its interrupt flag is set, and
+     *     nothing is left behind
      * @throws LockLostException if this thread has lost the lock, and hasn't found out yet
      * @throws InvalidArgumentException if the timeout is negative or too long
      */
@@ -162,10 +162,10 @@ public final class NamedLock implements Lock, TransactionRunner {
     }
 
     /**
-     * Acquires the lock if it is free and has no queue, or if this thread holds it. It never
+     * Acquires the lock if it is free and has no waiters, or if this thread holds it. It never
      * queues.
      *
-     * @return one hold, which its {@link RustLock#close} releases; or nothing
+     * @return one hold, which its {@link RustLock#close} releases; empty if the lock is taken
      * @throws CancelledException if the thread is interrupted
      * @throws LockLostException if this thread has lost the lock, and hasn't found out yet
      */
@@ -192,13 +192,13 @@ public final class NamedLock implements Lock, TransactionRunner {
     // The contract of java.util.concurrent.locks.Lock.
 
     /**
-     * Waits for the lock. An interrupt doesn't end the wait; the thread's flag is set when this
+     * Waits for the lock. An interrupt doesn't end the wait; the interrupt flag is set when this
      * method returns.
      *
      * <p>The wait has no limit, as {@link Lock#lock} specifies, unless you gave this lock a {@link
      * LockOptions#timeout timeout}. The method never returns without the lock.
      *
-     * @throws LockTimeoutException if the lock has a timeout, and that time is over
+     * @throws LockTimeoutException if the lock has a timeout that expires
      * @throws LockLostException if this thread has lost the lock, and hasn't found out yet
      */
     @Override
@@ -211,9 +211,9 @@ public final class NamedLock implements Lock, TransactionRunner {
     /**
      * Waits for the lock like {@link #lock()}, unless the thread is interrupted.
      *
-     * @throws LockTimeoutException if the lock has a timeout, and that time is over
-     * @throws InterruptedException if the thread is interrupted, or was before; nothing is left
-     *     behind
+     * @throws LockTimeoutException if the lock has a timeout that expires
+     * @throws InterruptedException if the thread is interrupted on entry or while waiting; nothing
+     *     is left behind
      * @throws LockLostException if this thread has lost the lock, and hasn't found out yet
      */
     @Override
@@ -222,7 +222,7 @@ public final class NamedLock implements Lock, TransactionRunner {
     }
 
     /**
-     * Acquires the lock if it is free and has no queue, or if this thread holds it. It never
+     * Acquires the lock if it is free and has no waiters, or if this thread holds it. It never
      * queues.
      *
      * @return true if this thread holds the lock now
@@ -246,8 +246,8 @@ public final class NamedLock implements Lock, TransactionRunner {
      * @param time the longest wait; zero or less makes one attempt, which can succeed
      * @param unit the unit of {@code time}
      * @return true if this thread holds the lock now
-     * @throws InterruptedException if the thread is interrupted, or was before; nothing is left
-     *     behind
+     * @throws InterruptedException if the thread is interrupted on entry or while waiting; nothing
+     *     is left behind
      * @throws LockLostException if this thread has lost the lock, and hasn't found out yet
      */
     @Override
@@ -272,8 +272,9 @@ public final class NamedLock implements Lock, TransactionRunner {
      * @param leaseTime 100 ms to 24 h; zero or less, usually -1, for the lock's own ttl with renewals
      * @param unit the unit of both times
      * @return true if this thread holds the lock now
-     * @throws InterruptedException if the thread is interrupted, or was before; it gets no hold
-     * @throws InvalidArgumentException if {@code leaseTime} is not allowed as this lock's ttl
+     * @throws InterruptedException if the thread is interrupted on entry or while waiting; it gets
+     *     no hold
+     * @throws InvalidArgumentException if {@code leaseTime} is not a valid ttl for this lock
      * @throws LockLostException if this thread has lost the lock, and hasn't found out yet
      */
     public boolean tryLock(long waitTime, long leaseTime, TimeUnit unit) throws InterruptedException {
@@ -287,7 +288,7 @@ public final class NamedLock implements Lock, TransactionRunner {
             try {
                 Call.awaitInterruptibly(own.startRenew(ttl));
             } catch (LockLostException expired) {
-                // The thread acquires the lock anew.
+                // The thread acquires the lock again.
             }
         }
         boolean acquired = fixed.tryLock(waitTime, unit);
@@ -315,15 +316,15 @@ public final class NamedLock implements Lock, TransactionRunner {
     }
 
     /**
-     * Releases one hold of this thread. The last one releases the lock and hands it to the next
-     * waiter. A {@link RustLock} of this thread keeps its hold for {@link RustLock#close}, as
-     * long as {@link #lock} has taken another one.
+     * Releases one hold of this thread, and with the last one hands the lock to the next waiter. A
+     * {@link RustLock} of this thread keeps its hold for {@link RustLock#close}, as long as {@link
+     * #lock} has taken another one.
      *
-     * <p>An outage is no error, as in {@link RustLock#close}: the release continues in the background
-     * until the deadline, and a warning is logged.
+     * <p>An outage only logs a warning, as in {@link RustLock#close}, and the release continues in
+     * the background until the deadline.
      *
      * @throws IllegalMonitorStateException if this thread does not hold the lock
-     * @throws LockLostException if the lock was lost before
+     * @throws LockLostException if the lock was already lost
      */
     @Override
     public void unlock() {
@@ -362,10 +363,9 @@ public final class NamedLock implements Lock, TransactionRunner {
     // The hold of the current thread.
 
     /**
-     * Returns true if this thread holds the lock now. This is computed from the clock,
-     * without I/O.
+     * Returns true if this thread holds the lock now, as computed from the clock, without I/O.
      *
-     * @return false also if the lock was lost
+     * @return false if it doesn't hold the lock, or has lost it
      */
     public boolean isHeldByCurrentThread() {
         NativeLease own = client.holdRegistry.lease(scope);
@@ -417,7 +417,7 @@ public final class NamedLock implements Lock, TransactionRunner {
      * Extends this thread's lock like {@link #renew()}; see {@link RustLock#renew(Duration)}.
      *
      * @param ttl the time from now, 100 ms to 24 h
-     * @throws InvalidArgumentException for other times
+     * @throws InvalidArgumentException if the ttl is out of range
      */
     public void renew(Duration ttl) {
         lease().renew(Objects.requireNonNull(ttl, "ttl"));
@@ -449,17 +449,17 @@ public final class NamedLock implements Lock, TransactionRunner {
 
     /**
      * Waits for the lock in the background, up to its {@link LockOptions#timeout timeout}. The lock
-     * belongs to no thread: any thread may close it, and no thread can acquire it again.
+     * belongs to no thread: any thread may close it, and no thread can re-enter it.
      *
      * @return a future; cancelling it cancels the wait, and nothing is left behind. Your callbacks
-     *     run on a thread of their own, or on one that is waiting for this very future
+     *     run on a thread of their own, or on one that is waiting for this future
      */
     public CompletableFuture<RustLock> acquireAsync() {
         return Call.async(startAcquire(null), this::toAsyncLock, RustLock::abandon);
     }
 
     /**
-     * Does the same as {@link #acquireAsync()}, for up to {@code timeout}.
+     * Works like {@link #acquireAsync()}, for up to {@code timeout}.
      *
      * @param timeout 0 to 10 years; zero makes one attempt, which can succeed
      * @return a future that fails with {@link LockTimeoutException} if the timeout expires; cancelling
@@ -471,7 +471,7 @@ public final class NamedLock implements Lock, TransactionRunner {
     }
 
     /**
-     * Acquires the lock in the background if it is free and has no queue. The lock belongs to no
+     * Acquires the lock in the background if it is free and has no waiters. The lock belongs to no
      * thread.
      *
      * @return a future; cancelling it cancels the attempt, and nothing is left behind

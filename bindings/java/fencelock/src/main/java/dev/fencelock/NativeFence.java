@@ -49,7 +49,7 @@ public final class NativeFence implements AutoCloseable {
         return names;
     }
 
-    /** Returns the rest of the timeout, or null if there is none. */
+    /** Returns the remaining timeout, or null if there is none. */
     public Duration timeLeft() {
         long nanos =
                 Call.now((callId, out) -> Native.fenceTimeLeft(handle, out)).value();
@@ -88,7 +88,7 @@ public final class NativeFence implements AutoCloseable {
         return action((callId, out) -> Native.fenceFailed(handle, state, code, text, out));
     }
 
-    /** Frees the native memory. Closing twice is fine. */
+    /** Frees the native memory. This is idempotent. */
     @Override
     public void close() {
         setLease(null);

@@ -227,8 +227,8 @@ final class NativeLease {
     }
 
     /**
-     * Releases the lease. After a success, another call does nothing. After an error, it tries
-     * again. The end of a block doesn't wait for the end of an outage.
+     * Releases the lease. A second call does nothing after a success, and retries after an error.
+     * The end of a block doesn't wait for the end of an outage.
      */
     void release(boolean endsBlock) {
         if (cleanup.released) {

@@ -18,9 +18,10 @@ import javax.sql.DataSource;
  * }
  * }</pre>
  *
- * <p>Any thread may close the lock, but until then the thread that acquired it can re-enter, even for
- * its next request. To pass a lock to a worker or a coroutine, use {@link NamedLock#tryAcquireAsync()}
- * or {@link NamedLock#acquireAsync()}, whose locks belong to no thread.
+ * <p>Any thread may close the lock, but until then the thread that acquired it can re-enter, even
+ * for its next request. To pass a lock to a worker or a coroutine, use {@link
+ * NamedLock#tryAcquireAsync()} or {@link NamedLock#acquireAsync()}, whose locks belong to no
+ * thread.
  *
  * <p>A lock can't stop your code between a check and the next write: pass {@link #token} along with
  * the write.
@@ -80,13 +81,12 @@ public final class RustLock implements AutoCloseable, TransactionRunner {
     }
 
     /**
-     * Returns the fencing token. It is greater than every earlier token of this name. Pass the
-     * token along with each write, and let your database reject a token that is lower than the
-     * highest it has seen.
+     * Returns the fencing token, which is greater than every earlier token of this name. Pass it
+     * along with each write, and let your database reject a token that is lower than the highest it
+     * has seen.
      *
      * <p>Only tokens of exclusive locks show the order of the holders. Readers and holders of a
-     * semaphore exist at the same time, so your database must not reject the lower one of their
-     * tokens.
+     * semaphore run concurrently, so your database must not reject the lower of their tokens.
      *
      * @return an unsigned number; see {@link Long#compareUnsigned}
      */
@@ -104,8 +104,8 @@ public final class RustLock implements AutoCloseable, TransactionRunner {
     }
 
     /**
-     * Returns true if you hold the lock now. This is computed from the clock, without I/O. It
-     * is correct even if your process was paused.
+     * Returns true if you hold the lock now. The result is computed from the clock, without I/O,
+     * and is correct even after a pause of your process.
      *
      * @return false once the lock is lost or released
      */
@@ -159,7 +159,7 @@ public final class RustLock implements AutoCloseable, TransactionRunner {
      * lock, and never extends it beyond its {@code maxHold}.
      *
      * @param ttl 100 ms to 24 h
-     * @throws InvalidArgumentException for other times
+     * @throws InvalidArgumentException if the ttl is out of range
      */
     public void renew(Duration ttl) {
         unreleasedLease().renew(Objects.requireNonNull(ttl, "ttl"));
@@ -167,14 +167,15 @@ public final class RustLock implements AutoCloseable, TransactionRunner {
 
     /**
      * Renews the lock once, stops its renewals, and returns a string for {@link Fencelock#resume}.
-     * The lock stays held for a full ttl. For more time, call {@link #renew(Duration)} first.
+     * The lock stays held for a full ttl, so call {@link #renew(Duration)} first if you need
+     * longer.
      *
      * <p>This object then behaves like a released lock, so {@link #close} does nothing. If the call
      * fails, you still have to close it.
      *
      * @return ASCII text without an address or credentials
-     * @throws UnsupportedException unless this is an exclusive lock of one name, on Redis, MongoDB
-     *     or {@code memory:}; a quorum is unsupported too
+     * @throws UnsupportedException unless this is an exclusive lock of one name, on Redis without a
+     *     quorum, MongoDB or {@code memory:}
      * @throws InvalidArgumentException inside a fenced transaction, or if the thread has other holds
      * @throws LockLostException if the lock was lost, released or detached
      * @throws UnavailableException after an outage of 30 s
@@ -196,8 +197,7 @@ public final class RustLock implements AutoCloseable, TransactionRunner {
      * Returns a future that completes when the lock is lost: at the deadline, or earlier if the
      * backend reports the loss. The release of the lock cancels the future.
      *
-     * <p>Your callbacks run on a thread of their own, or on one that is waiting for this very
-     * future.
+     * <p>Your callbacks run on a thread of their own, or on one that is waiting for this future.
      *
      * @return the future, the same one for all callers until it is cancelled
      */
@@ -213,10 +213,10 @@ public final class RustLock implements AutoCloseable, TransactionRunner {
 
     /**
      * Releases the lock, and hands it to the next waiter unless this thread holds it more than
-     * once. {@link #isHeld} is false from the call on. After a success, another call does nothing.
-     * After an error, it tries again. An interrupt does not stop the release.
+     * once. {@link #isHeld} is false as soon as you call it. A second call does nothing after a
+     * success, and retries after an error. An interrupt doesn't stop the release.
      *
-     * @throws LockLostException if the lock was lost before
+     * @throws LockLostException if the lock was already lost
      * @throws UnavailableException if an outage outlasts the lease, or lasts for 30 s; the release
      *     continues in the background until the deadline
      */
@@ -237,8 +237,8 @@ public final class RustLock implements AutoCloseable, TransactionRunner {
 
     /**
      * Releases the lock at the end of a {@code try} block. It does no I/O if the lock is lost. If
-     * the backend does not reply, the release continues in the background until the deadline, and
-     * a warning is logged. Closing twice is fine.
+     * the backend does not reply, the release continues in the background until the deadline, and a
+     * warning is logged. Closing again is harmless.
      *
      * @throws LockLostException if the lock was lost; if the body threw an exception, the loss is
      *     added to that one as suppressed

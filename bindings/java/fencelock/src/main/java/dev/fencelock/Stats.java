@@ -4,7 +4,7 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 
-/** The numbers of one group of locks, since the client connected; see {@link Fencelock#stats}. */
+/** The metrics of one group of locks, since the client connected; see {@link Fencelock#stats}. */
 public final class Stats extends Value {
     private final String group;
     private final long waiting;
@@ -51,19 +51,19 @@ public final class Stats extends Value {
         return group;
     }
 
-    /** {@return the number of waiters that wait now} */
+    /** {@return the current number of waiters} */
     public long waiting() {
         return waiting;
     }
 
-    /** {@return the number of leases that are held now} */
+    /** {@return the current number of held leases} */
     public long held() {
         return held;
     }
 
     /**
-     * {@return the number of leases that ended because no renewal came in time, or because their
-     * time was limited}
+     * {@return the number of leases that expired, for lack of a timely renewal or at their time
+     * limit}
      */
     public long expired() {
         return expired;
@@ -74,25 +74,25 @@ public final class Stats extends Value {
         return revoked;
     }
 
-    /** {@return the number of renewals that failed; each is tried again} */
+    /** {@return the number of failed renewals, each of which is retried} */
     public long renewalFailures() {
         return renewalFailures;
     }
 
     /**
-     * {@return the length of the waits, by outcome: {@code acquired}, {@code timeout}, {@code
-     * cancelled} or {@code unavailable}}
+     * {@return the wait times by outcome: {@code acquired}, {@code timeout}, {@code cancelled} or
+     * {@code unavailable}}
      */
     public Map<String, Histogram> waitTime() {
         return waitTime;
     }
 
-    /** {@return the time for which ended leases were held} */
+    /** {@return the hold times of the leases that have ended} */
     public Histogram useTime() {
         return useTime;
     }
 
-    /** The distribution of time spans. */
+    /** A histogram of durations. */
     public static final class Histogram extends Value {
         private final List<Bucket> buckets;
 
@@ -105,31 +105,31 @@ public final class Stats extends Value {
             this.buckets = buckets;
         }
 
-        /** {@return the buckets, shortest spans first} */
+        /** {@return the buckets, in ascending order} */
         public List<Bucket> buckets() {
             return buckets;
         }
 
         /**
-         * Returns the number of spans.
+         * Returns the number of samples.
          *
-         * @return the number
+         * @return the count
          */
         public long count() {
             return buckets.stream().mapToLong(Bucket::count).sum();
         }
 
         /**
-         * Returns the total length of the spans.
+         * Returns the sum of all samples.
          *
-         * @return the length
+         * @return the sum
          */
         public Duration sum() {
             return buckets.stream().map(Bucket::sum).reduce(Duration.ZERO, Duration::plus);
         }
     }
 
-    /** The time spans of about the same length. */
+    /** One bucket of a histogram. */
     public static final class Bucket extends Value {
         private final Duration upTo;
         private final long count;
@@ -148,17 +148,17 @@ public final class Stats extends Value {
             this.sum = sum;
         }
 
-        /** {@return the longest span in this bucket; null for the last bucket} */
+        /** {@return the upper bound; null for the last bucket} */
         public Duration upTo() {
             return upTo;
         }
 
-        /** {@return the number of spans} */
+        /** {@return the number of samples} */
         public long count() {
             return count;
         }
 
-        /** {@return the total length of the spans} */
+        /** {@return the sum of the samples} */
         public Duration sum() {
             return sum;
         }

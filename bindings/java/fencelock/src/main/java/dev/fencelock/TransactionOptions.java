@@ -26,10 +26,10 @@ public final class TransactionOptions {
     /**
      * Limits the wait for the lock and for an earlier holder's transaction, but not your work.
      *
-     * <p>The wait for a connection counts too, but JDBC can't cut that wait short. Set your pool's
-     * own limit, such as HikariCP's {@code connectionTimeout}.
+     * <p>The wait for a connection counts too, but JDBC can't interrupt that wait, so set your
+     * pool's own limit, such as HikariCP's {@code connectionTimeout}.
      *
-     * @param timeout 0 to 10 years; null = the {@link LockOptions#timeout timeout} of a {@link
+     * @param timeout 0 to 10 years; null for the {@link LockOptions#timeout timeout} of a {@link
      *     NamedLock}, and forever for a {@link RustLock}
      * @return these options with this timeout
      */
@@ -38,11 +38,11 @@ public final class TransactionOptions {
     }
 
     /**
-     * Ends the database session of a holder that has lost the lock, and then blocks the fence for a
-     * second. That holder's transaction rolls back. This has no effect on SQLite and H2.
+     * Ends the database session of a holder that has lost the lock and then blocks the fence for a
+     * second, so that its transaction rolls back. This has no effect on SQLite and H2.
      *
      * @param evictStale false by default
-     * @return these options with this choice
+     * @return these options with this setting
      */
     public TransactionOptions evictStale(boolean evictStale) {
         return new TransactionOptions(timeout, evictStale);

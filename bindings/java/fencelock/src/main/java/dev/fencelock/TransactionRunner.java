@@ -6,18 +6,18 @@ import javax.sql.DataSource;
 
 /**
  * Runs JDBC transactions under a lock. Other holders wait for the commit, even if the lock is lost
- * before. Create the table once, with {@link dev.fencelock.jdbc.Fence#createTable}.
+ * first. Create the table once, with {@link dev.fencelock.jdbc.Fence#createTable}.
  *
  * <pre>{@code
  * int left = lock.inTransaction(dataSource, connection -> sell(connection, product));
  * }</pre>
  *
- * <p>A {@link NamedLock} acquires the lock first, and has released it when the call returns. A
- * {@link RustLock} stays held, so it can run several transactions.
+ * <p>A {@link NamedLock} acquires the lock first, and has released it when the call returns,
+ * whereas a {@link RustLock} stays held and can run several transactions.
  *
- * <p>The body runs once at most, and its exceptions roll back. After the commit, nothing is thrown.
- * The fence covers only the body's connection, so read and write there. Leave the commit, the
- * rollback and the close to the call.
+ * <p>The body runs at most once, and an exception from it rolls the transaction back. Nothing is
+ * thrown after the commit. The fence covers only the body's connection, so read and write there,
+ * but don't commit, roll back or close it yourself.
  *
  * <p>A nested call on the same {@code DataSource} joins the outer transaction, and keeps its lock
  * until the outer call ends. If a nested body throws, the whole transaction rolls back. For a new
@@ -27,11 +27,12 @@ import javax.sql.DataSource;
  *
  * <ul>
  *   <li>{@link LockTimeoutException} if an earlier holder's transaction stays open
- *   <li>{@link LockLostException} if you were overtaken, and the work can't begin again
+ *   <li>{@link LockLostException} if a newer holder has overtaken you, and the work can't be
+ *       retried
  *   <li>{@link UnfencedException} on a replica, or if the fenced transaction has failed or ended
  *   <li>{@link InvalidArgumentException} if the lock is shared, or if a nested call can't join
  *   <li>{@link UnsupportedException} if the table is missing, or the database is unknown
- *   <li>{@link ConflictException} if the database has seen higher tokens than the backend gives
+ *   <li>{@link ConflictException} if the database has seen higher tokens than the backend issues
  * </ul>
  */
 public interface TransactionRunner {
@@ -41,7 +42,7 @@ public interface TransactionRunner {
      * @param <T> the type of the result
      * @param <E> an exception that the body can throw besides {@link SQLException}
      * @param dataSource a pool; the call takes no connection while it waits for the lock
-     * @param options the timeout and the eviction
+     * @param options the timeout and the eviction setting
      * @param body the reads and writes
      * @return the result of the body
      * @throws E if the body throws it
@@ -88,7 +89,7 @@ public interface TransactionRunner {
      *
      * @param <E> an exception that the body can throw besides {@link SQLException}
      * @param dataSource a pool
-     * @param options the timeout and the eviction
+     * @param options the timeout and the eviction setting
      * @param body the reads and writes
      * @throws E if the body throws it
      * @throws SQLException if the database fails

@@ -7,7 +7,7 @@ public final class UnsupportedException extends FencelockException {
     /**
      * Creates an exception, for frameworks and tests.
      *
-     * @param message the problem and a remedy
+     * @param message the problem and its fix
      */
     public UnsupportedException(String message) {
         super("UNSUPPORTED", message);

@@ -1,6 +1,6 @@
 /**
- * A distributed lock, kept in Redis, MongoDB, ZooKeeper, files or memory. It has a watchdog that
- * renews leases, fencing tokens, a signal for lost locks, and a handover without polling.
+ * A distributed lock, kept in Redis, MongoDB, ZooKeeper, files or memory, with a watchdog that
+ * renews leases, fencing tokens, loss detection, and handover without polling.
  *
  * <p>Begin with {@link dev.fencelock.Fencelock#connect(String)}.
  */

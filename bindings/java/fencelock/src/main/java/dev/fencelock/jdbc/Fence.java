@@ -18,7 +18,7 @@ import java.util.logging.Logger;
 
 /**
  * The fence of a lock: a row in your own database, which a transaction writes first. Later holders
- * then wait for its commit, even if the lock has ended before. An overtaken holder is rejected.
+ * then wait for its commit, even if the lock has ended first, and a stale holder is rejected.
  *
  * <p>{@link NamedLock#inTransaction} does all of this. Use this class in a framework that begins
  * the transactions itself: inside {@link #run}, begin, {@link #write}, do the work, {@link
@@ -68,7 +68,7 @@ public final class Fence implements AutoCloseable {
          * Runs a statement.
          *
          * @param statement SQL, or a command in JSON for MongoDB
-         * @param values one text for each {@code ?}
+         * @param values one string for each {@code ?}
          * @return the first value of the first row as text, or null if there is no row
          * @throws SQLException with the database's SQLSTATE and error code
          */
@@ -87,11 +87,11 @@ public final class Fence implements AutoCloseable {
 
     /** The state of a transaction before its fence. The order is that of the core's {@code Start}. */
     public enum Start {
-        /** You've just begun the transaction, and can begin again. */
+        /** You've just begun the transaction, and can restart it. */
         OWN,
         /** As {@link #OWN}, but more statements check for auto-commit, a savepoint and a snapshot. */
         UNVERIFIED,
-        /** You can't begin again. If statements may have run, call {@link Fence#checkJoin} first. */
+        /** You can't restart it. If statements may have run, call {@link Fence#checkJoin} first. */
         JOINED
     }
 
@@ -127,7 +127,7 @@ public final class Fence implements AutoCloseable {
     }
 
     /**
-     * Returns the statement that creates the table of the fences, for your migrations.
+     * Returns the statement that creates the fence table, for your migrations.
      *
      * @param database {@code postgresql}, {@code mysql}, {@code mariadb}, {@code sqlite} or {@code
      *     h2}
@@ -145,7 +145,7 @@ public final class Fence implements AutoCloseable {
      * @param <T> the type of the result
      * @param <E> an exception that the body can throw besides {@link SQLException}
      * @param lock an exclusive lock of one or more names
-     * @param options the timeout for all waits together, and the eviction
+     * @param options the timeout for all waits together, and the eviction setting
      * @param body the work
      * @return the result of the body
      * @throws E if the body throws it
@@ -292,7 +292,7 @@ public final class Fence implements AutoCloseable {
 
     /**
      * Releases the lock, and waits for that release. Call it after the transaction has ended.
-     * Closing twice is fine.
+     * Closing again is harmless.
      *
      * @throws dev.fencelock.LockLostException if the lock was lost, and the fence was never written
      */

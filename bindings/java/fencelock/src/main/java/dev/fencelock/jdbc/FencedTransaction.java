@@ -35,7 +35,8 @@ public final class FencedTransaction {
      * Checks that the transaction still has its fence. Call this right before the commit, and for
      * the newest fence first. After a success, another call does nothing.
      *
-     * @throws dev.fencelock.UnfencedException if the transaction has failed or ended; roll back then
+     * @throws dev.fencelock.UnfencedException if the transaction has failed or ended; you must then
+     *     roll back
      * @throws SQLException if the database fails
      */
     public void verify() throws SQLException {

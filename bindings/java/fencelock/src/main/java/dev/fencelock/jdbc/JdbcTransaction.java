@@ -153,7 +153,7 @@ public final class JdbcTransaction {
         return new InvalidArgumentException("lock \"" + name + "\": the enclosing transaction " + reason);
     }
 
-    /** Gives the connection back, and releases the locks of the nested calls. */
+    /** Returns the connection to its pool, and releases the locks of the nested calls. */
     private void close(boolean hasCommitted) {
         if (connection != null) {
             logErrors(() -> {

@@ -11,7 +11,7 @@ final class Retry extends SQLTransientException {
     final boolean releasesLock;
 
     Retry(long delayNanos, boolean releasesLock, SQLException cause) {
-        super("the transaction must begin again", cause);
+        super("the transaction must be retried", cause);
         this.delayNanos = delayNanos;
         this.releasesLock = releasesLock;
     }

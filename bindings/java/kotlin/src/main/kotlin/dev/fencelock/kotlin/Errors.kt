@@ -3,8 +3,8 @@ package dev.fencelock.kotlin
 import dev.fencelock.kotlin.ffi.FencelockException as FfiException
 
 /**
- * The base class of all errors of fencelock. The [code] is stable and the same in every language.
- * The message names the lock and suggests a remedy, in one line. It never contains a password.
+ * The base class of all fencelock errors. The [code] is stable and the same in every language. The
+ * one-line message names the lock, suggests a fix, and never contains a password.
  */
 public sealed class FencelockException(
     /** The kind of this error, such as `TIMEOUT`. */
@@ -13,7 +13,7 @@ public sealed class FencelockException(
 ) : RuntimeException(message)
 
 /**
- * The wait for a lock reached its limit.
+ * The wait for a lock timed out.
  *
  * @property holder the holder of the lock at the end of the wait; null if the lock was just free,
  *   or the backend didn't reply in time
@@ -44,7 +44,7 @@ public class ClosedException internal constructor(message: String) : FencelockEx
 /** The client or lease belongs to the parent of this forked process. */
 public class ForkedException internal constructor(message: String) : FencelockException("FORKED", message)
 
-/** A name, option, time limit or URL is not allowed. The message says which values are. */
+/** A name, option, timeout or URL is invalid. The message lists the allowed values. */
 public class InvalidArgumentException internal constructor(message: String) :
     FencelockException("INVALID_ARGUMENT", message)
 
@@ -57,13 +57,15 @@ public class UnavailableException internal constructor(message: String) : Fencel
 /** The backend rejected the credentials, or they lack a permission that the lock needs. */
 public class AuthFailedException internal constructor(message: String) : FencelockException("AUTH_FAILED", message)
 
-/** The backend has other data under the lock's key. fencelock left that data untouched. */
+/** The lock's key contains other data, which fencelock has left untouched. */
 public class ConflictException internal constructor(message: String) : FencelockException("CONFLICT", message)
 
 /** A bug in fencelock. */
 public class InternalException internal constructor(message: String) : FencelockException("INTERNAL", message)
 
-/** The work of a fenced transaction has left the fence. No function of this version throws it. */
+/**
+ * The work of a fenced transaction ran outside the fence. No function of this version throws it.
+ */
 public class UnfencedException internal constructor(message: String) : FencelockException("UNFENCED", message)
 
 /** Calls the native library, and translates its errors to [FencelockException]. */

@@ -9,42 +9,43 @@ import kotlinx.coroutines.NonCancellable
 import kotlinx.coroutines.withContext
 
 /**
- * A client for one backend. It shares its connections, its watchdog and its wake-up channel among
- * all its locks. One client per process is enough, and any thread can call it.
+ * A client for one backend, whose locks share its connections, watchdog and wake-up channel. It is
+ * thread-safe, and one client per process is enough.
  *
  * The JVM can exit while a client is open or a lease is held. The exit releases all leases after
- * the last shutdown hook, also those of a closed client.
+ * the last shutdown hook, including those of a closed client.
  *
  * Warnings, such as a lost lease, go to `System.getLogger("dev.fencelock")`.
  */
 public class Fencelock private constructor(internal val client: Client) : AutoCloseable {
     /**
-     * Returns a lock. This doesn't acquire anything.
+     * Returns a lock, without acquiring it.
      *
      * @param name 1 to 1024 bytes of UTF-8 without NUL, not beginning with `~fl`
      * @param ttl the time after which the backend ends a lease that isn't renewed, 100 ms to 24 h;
      *   30 s if null
      * @param renew false for a fixed lease, which ends after its ttl unless you call [Lease.renew]
-     * @param maxHold the longest time that a lease may be held, even if it is renewed. This guards
-     *   against a holder that hangs. At least 100 ms, and independent of the ttl; null = no limit
-     * @param minHold the shortest time for which the name stays taken, counted from the acquire, up
-     *   to 24 h. An earlier release returns at once. If all your servers start the same short job,
-     *   it runs only once
+     * @param maxHold the longest time that a lease may be held, even if it is renewed, so that a
+     *   hung holder can't keep the lock. At least 100 ms, and independent of the ttl; null for no
+     *   limit
+     * @param minHold the shortest time for which the lock stays taken, counted from the acquire, up
+     *   to 24 h, so that a short job that all your servers start runs only once. An earlier release
+     *   still returns at once
      * @param limit the number of leases of the name that may exist at the same time, 1 to
      *   1,000,000; 1 if null, for an exclusive lock
-     * @param shared true for a reader. Any number of readers share the name, and an exclusive lock
-     *   excludes them
+     * @param shared true for a reader. Readers share the lock with each other, but not with an
+     *   exclusive holder
      * @param metadata a text that [inspect] shows with the holder, up to 256 bytes of UTF-8 without
      *   control characters; by default host, process id and language
      * @param group the group under which [stats] counts the lock; by default the name up to its
      *   first slash
      * @param timeout how long [Lock.acquire] and [Lock.withLock] wait, unless the call has its own
-     *   timeout. 0 to 10 years; zero makes one attempt; null = forever
+     *   timeout. 0 to 10 years; zero makes one attempt; null waits forever
      * @param fair true serves waiters in FIFO order across clients. By default, clients take turns,
      *   which is faster under contention: a release passes the lock to this client's next waiter,
      *   for up to 16 callers or 100 ms, so no waiter starves. Readers, semaphores, and locks with
      *   `minHold` or without renewals are always fair, as are all locks on `file:` and `memory:`
-     * @throws InvalidArgumentException if a name or an option is not allowed
+     * @throws InvalidArgumentException if a name or an option is invalid
      */
     public fun lock(
         name: String,
@@ -66,7 +67,7 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
      * lease of one name is lost, the others are released. [Lease.tokens] has a token for each name.
      * The options are those of [lock], and apply to each name.
      *
-     * @throws InvalidArgumentException if a name or an option is not allowed
+     * @throws InvalidArgumentException if a name or an option is invalid
      */
     public fun lockAll(
         names: Collection<String>,
@@ -102,7 +103,7 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
      * Takes over the lease behind a string from [Lease.detach], with a full ttl and a higher token.
      * Only one resume succeeds. A cancelled call releases the lock if its request took effect.
      *
-     * @throws LockLostException if the lease was resumed before, has expired or was force-released
+     * @throws LockLostException if the lease was already resumed, has expired or was force-released
      * @throws InvalidArgumentException if the string is damaged, or is for another backend or prefix
      * @throws UnsupportedException if the backend can't detach leases
      * @throws UnavailableException after an outage of 30 s; the lock may then be released
@@ -121,20 +122,20 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
     /** Returns all locks that are held or waited for. */
     public suspend fun list(): List<LockInfo> = translateErrors { client.list() }.map(LockInfo::of)
 
-    /** Returns the stats of this client in this process, by group of locks. This needs no I/O. */
+    /** Returns the stats of this client in this process, by group of locks, without I/O. */
     public fun stats(): List<Stats> = client.stats().map(Stats::of)
 
     /**
-     * Returns the guarantees of the deployment. For example, locks may or may not survive a
-     * restart, a full memory or a failover. This asks the servers, and some of them don't reveal
-     * everything.
+     * Returns the guarantees of the deployment, such as whether locks survive a restart, memory
+     * pressure or a failover. This queries the servers, some of which don't reveal all their
+     * settings.
      */
     public suspend fun guarantees(): List<Guarantee> =
         translateErrors { client.guarantees() }.map { Guarantee(it.subject, it.safety, it.text, it.remedy) }
 
     /**
-     * Ends all leases of a name. This is for operators: a former holder only finds out at its next
-     * renewal. Until then, two programs may believe that they hold the lock.
+     * Ends all leases of a name. Use it only in emergencies, because the former holder doesn't find
+     * out until its next renewal, and keeps working alongside the next holder until then.
      *
      * @return false if there was no lease
      */
@@ -146,8 +147,8 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
      * running work. A held lease is still renewed and works as before, and the connections close
      * after the last one.
      *
-     * This logs one warning that names the held locks, and returns within 500 ms without waiting for
-     * them. You can call it again. A cancelled coroutine also completes the shutdown.
+     * This logs one warning that names the held locks, and returns within 500 ms without waiting
+     * for them. It is idempotent, and completes even if the coroutine is cancelled.
      */
     public suspend fun shutdown(): Unit = shutdown(force = false)
 
@@ -165,14 +166,14 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
      * running. It also works after `close`, and blocks the thread for up to 500 ms.
      *
      * The holders see their leases as lost, which cancels the body of a [Lock.withLock]. Another
-     * holder can enter before they stop, so use this where no work can be left, such as at the end
-     * of a test.
+     * holder can enter before they stop, so use this only where no work can be left, such as at the
+     * end of a test.
      */
     public fun forceClose(): Unit = runCleanupBlocking { shutdown(force = true) }
 
-    /** Connects clients. */
+    /** Creates clients. */
     public companion object {
-        /** Makes a grant wait for one replica if the primary has any online; see [connect]. */
+        /** Makes an acquire wait for one replica if the primary has any online; see [connect]. */
         public const val REPLICAS_AUTO: Int = Int.MIN_VALUE
 
         /** The version of the native library. */
@@ -184,17 +185,18 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
 
         /**
          * Connects to a backend: `memory:`, `file:///dir`, `redis://…`, `mongodb://…`,
-         * `zookeeper://…` and their variants. Makes one handshake and fails fast. If an option is
-         * null, the URL's option applies, or else the default.
+         * `zookeeper://…` and their variants. It performs one handshake, so that a wrong setting
+         * fails fast. If an option is null, the URL's option applies, or else the default.
          *
-         * @param url the backend; null = the URL in the environment variable `FENCELOCK_URL`
-         * @param connectTimeout the limit for the first connection, and for an acquire that never
+         * @param url the backend's URL; null to read the environment variable `FENCELOCK_URL`
+         * @param connectTimeout the timeout for the first connection, and for an acquire that never
          *   gets a reply; 1 ms to 1 h, 5 s by default
-         * @param requestTimeout the limit for one request; 1 ms to 1 h, 2 s by default, or 10 s on MongoDB
-         * @param lazy true to return at once and connect with the first request. This is for a
-         *   service that may start before its server
-         * @param prefix the text before the name in the key (Redis)
-         * @param replicas the number of replicas that must acknowledge a grant before it counts
+         * @param requestTimeout the timeout of one request; 1 ms to 1 h, 2 s by default, or 10 s on
+         * MongoDB
+         * @param lazy true to return at once and connect on the first request, so that a service
+         *   can start before its server
+         * @param prefix the key prefix (Redis)
+         * @param replicas the number of replicas that must acknowledge an acquire before it counts
          *   (Redis), or [REPLICAS_AUTO]; 0 by default
          * @param longestTtl the longest ttl that a lock may have, the same for all clients (a
          *   quorum of Redis servers); 3 s to 24 h, 30 s by default
@@ -205,18 +207,19 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
          * @param username the user name for the servers, instead of the one in the URL
          * @param password the password for the servers, instead of the one in the URL. It needs no
          *   percent-encoding, and never appears in a message
-         * @param passwordFile a file with the password, which each new connection reads again
-         * @param tlsCa a PEM file with trusted authorities, which replace those of the system
-         *   (Redis, ZooKeeper)
-         * @param tlsCert a PEM file with the client's certificate (Redis, ZooKeeper)
+         * @param passwordFile a file with the password, which is reread for each new connection
+         * @param tlsCa a PEM file with the CA certificates that replace the system's (Redis,
+         *   ZooKeeper)
+         * @param tlsCert a PEM file with the client certificate (Redis, ZooKeeper)
          * @param tlsKey a PEM file with the key of that certificate
          * @param sentinelUser the user for the sentinels (Redis)
          * @param sentinelPassword the password for the sentinels (Redis)
-         * @throws InvalidArgumentException if something is not allowed, or there is no URL
+         * @throws InvalidArgumentException if the URL or an option is invalid, or there is no URL
          * @throws UnsupportedException if this version can't use that kind of server
          * @throws AuthFailedException if the backend rejects the credentials
          * @throws UnavailableException if the backend doesn't reply within the connect timeout
-         * @throws UnsatisfiedLinkError if the native library can't be loaded; the message names the cure
+         * @throws UnsatisfiedLinkError if the native library can't be loaded; the message explains
+         * the fix
          */
         public suspend fun connect(
             url: String? = null,

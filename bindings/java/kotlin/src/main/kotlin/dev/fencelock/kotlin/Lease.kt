@@ -35,7 +35,7 @@ public class Lease internal constructor(
      * has seen.
      *
      * Only tokens of exclusive locks show the order of the holders. Readers and holders of a
-     * semaphore exist at the same time.
+     * semaphore run concurrently.
      */
     public val token: ULong = lease.token()
 
@@ -46,14 +46,14 @@ public class Lease internal constructor(
     public val owner: String get() = lease.owner()
 
     /**
-     * True while you hold the lock. This is computed from the clock, without I/O. It is false
-     * from the deadline on.
+     * True while you hold the lock, and false from the deadline on. It is computed from the clock,
+     * without I/O.
      */
     public val isHeld: Boolean get() = lease.isHeld()
 
     /**
-     * True if the lease was lost. This is computed from the clock, without I/O. A lost lease
-     * never comes back.
+     * True if the lease was lost, as computed from the clock, without I/O. A lost lease never comes
+     * back.
      */
     public val isLost: Boolean get() = lease.isLost()
 
@@ -73,8 +73,7 @@ public class Lease internal constructor(
 
     /**
      * Waits for the end of the lease. Returns true if the lease was lost, and false if it was
-     * released. A loss is reported at the deadline at the latest, even if the server doesn't
-     * reply.
+     * released. A loss is reported by the deadline, even if the server doesn't reply.
      */
     public suspend fun lost(): Boolean = translateErrors { lease.ended() }
 
@@ -94,19 +93,19 @@ public class Lease internal constructor(
      * Release the lease if the call fails or is cancelled. After a late cancellation, the lock only
      * ends with its ttl.
      *
-     * @throws UnsupportedException unless this is an exclusive lease of one name, on Redis, MongoDB
-     *   or `memory:`; a quorum is unsupported too
+     * @throws UnsupportedException unless this is an exclusive lease of one name, on Redis without
+     *   a quorum, MongoDB or `memory:`
      * @throws LockLostException if the lock was lost, released or detached
      * @throws UnavailableException after an outage of 30 s
      */
     public suspend fun detach(): String = translateErrors { lease.detach() }
 
     /**
-     * Releases the lock and hands it to the next waiter. [isHeld] is false from the call on.
-     * After a success, another call does nothing. After an error, it tries again. A cancelled
-     * coroutine also completes the release.
+     * Releases the lock and hands it to the next waiter. [isHeld] is false as soon as you call it.
+     * A second call does nothing after a success, and retries after an error. The release completes
+     * even if the coroutine is cancelled.
      *
-     * @throws LockLostException if the lock was lost before
+     * @throws LockLostException if the lock was already lost
      * @throws UnavailableException if an outage outlasts the lease, or lasts for 30 s; the release
      *   continues in the background until the deadline
      */

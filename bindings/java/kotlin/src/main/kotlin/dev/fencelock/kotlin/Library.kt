@@ -68,7 +68,7 @@ internal fun String.requireUtf8(what: String): String {
     try {
         encodeToByteArray(throwOnInvalidSequence = true)
     } catch (_: CharacterCodingException) {
-        throw InvalidArgumentException("$what is no Unicode: it has half a surrogate pair; expected text that has UTF-8")
+        throw InvalidArgumentException("$what cannot be encoded as UTF-8, because it has an unpaired surrogate")
     }
     return this
 }

@@ -12,7 +12,7 @@ private const val JNA_FOLDER = "jna.tmpdir"
 
 /**
  * Runs the first native call, for which JNA gets a private folder that allows execution. Returns an
- * error with the cure if the library doesn't load, or else null.
+ * error with the fix if the library doesn't load, or else null.
  */
 internal fun tryLoading(firstCall: () -> Unit): UnsatisfiedLinkError? = synchronized(JNA_FOLDER) {
     // All class loaders share the property, and also the string that serves as its lock.

@@ -5,13 +5,13 @@ import kotlin.time.Duration
 import dev.fencelock.kotlin.ffi.Lock as FfiLock
 
 /**
- * A name plus options. Creating a lock doesn't acquire anything. Any number of coroutines can share
- * one object, and they exclude each other. A coroutine that holds the lock can't acquire it again.
+ * A distributed lock. Creating one doesn't acquire anything. Any number of coroutines can share one
+ * object, and they exclude each other. The lock isn't reentrant.
  */
 public class Lock internal constructor(
     // The client must not be collected before its locks.
     internal val client: Fencelock,
-    /** The name. */
+    /** The name of the lock. */
     public val name: String,
     private val lock: FfiLock,
 ) {
@@ -19,11 +19,11 @@ public class Lock internal constructor(
      * Waits for the lock. A cancelled coroutine leaves nothing behind: it leaves the queue, and a
      * lease that was just granted is released.
      *
-     * `withTimeout`, `withContext` and `async` can be cancelled while they pass the lease on. They
-     * then drop the lease, and the lock stays held. Use [timeout] instead of `withTimeout`, or use
-     * [withLock], which is always safe.
+     * `withTimeout`, `withContext` and `async` can be cancelled while they pass the lease on, in
+     * which case they drop the lease and the lock stays held. Use [timeout] instead of
+     * `withTimeout`, or use [withLock], which is always safe.
      *
-     * @param timeout the longest wait; zero makes one attempt, which can succeed; null = the
+     * @param timeout the longest wait; zero makes one attempt, which can succeed; null for the
      *   lock's own timeout, which is forever by default
      * @throws LockTimeoutException if the timeout expires
      * @throws InvalidArgumentException if the timeout is negative or longer than 10 years
@@ -33,8 +33,8 @@ public class Lock internal constructor(
         checkNotNull(awaitLease(translateErrors { lock.acquire(timeout?.seconds()) }))
 
     /**
-     * Acquires the lock if it is free and has no queue. Makes one attempt, and returns null if the
-     * lock is taken.
+     * Acquires the lock if it is free and has no waiters, or else returns null. It makes only one
+     * attempt.
      */
     public suspend fun tryAcquire(): Lease? = awaitLease(lock.tryAcquire())
 

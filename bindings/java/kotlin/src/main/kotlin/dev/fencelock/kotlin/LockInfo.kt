@@ -7,22 +7,22 @@ import dev.fencelock.kotlin.ffi.LockInfo as FfiInfo
 import dev.fencelock.kotlin.ffi.LockState as FfiState
 
 /**
- * The state of one name in the backend, at one instant. It is meant for people and tools. Don't
- * base decisions on it, because it may be outdated when you get it.
+ * A snapshot of a lock's state in the backend, for diagnostics. Don't base decisions on it, because
+ * it may be outdated when you get it.
  *
  * @property name the name of the lock
- * @property state the kind of the holder, or free
+ * @property state the state of the lock
  * @property owner the owner id of the holder, 32 hexadecimal digits; for a foreign holder, its
  *   value; null if the lock is free
  * @property token the fencing token of the lease; null for a foreign holder, or if the lock is free
- * @property held the time for which it has been held; null if unknown
+ * @property held how long the lock has been held; null if unknown
  * @property ttlLeft the time until the holder's lease ends without a renewal; null if it has no
  *   limit, or the lock is free
- * @property metadata the text that the holder gave; null if none
+ * @property metadata the holder's metadata; null if none
  * @property holders all leases of the name, oldest first; [owner], [token] and the like belong to
  *   the first one
- * @property queue the server's waiters in the order of service, and then this client's local
- *   waiters; only the first ones if the server's queue is very long
+ * @property queue the server's waiters in queue order, followed by this client's local waiters;
+ *   only the first ones if the server's queue is very long
  */
 @ConsistentCopyVisibility
 public data class LockInfo internal constructor(
@@ -36,15 +36,17 @@ public data class LockInfo internal constructor(
     val holders: List<Holder>,
     val queue: List<Waiter>,
 ) {
-    /** The kind of a lock's holder. */
+    /** The state of a lock. */
     public enum class State {
         /** The lock is free. */
         FREE,
 
-        /** A lease of fencelock holds the lock. Its program can use any language. */
+        /** A fencelock client, in any language, holds the lock. */
         HELD,
 
-        /** The last lease was released, but the name stays taken until its `minHold` is over. */
+        /**
+         * The last lease was released, but the lock stays taken until its `minHold` has elapsed.
+         */
         COOLDOWN,
 
         /** A client other than fencelock holds the lock. */
@@ -66,13 +68,12 @@ public data class LockInfo internal constructor(
      * @property state held, cooldown or foreign
      * @property owner the owner id, 32 hexadecimal digits; for a foreign holder, its value
      * @property token the fencing token; null for a foreign holder
-     * @property held the time for which it has been held; null if unknown
+     * @property held how long the lock has been held; null if unknown
      * @property ttlLeft the time until the lease ends without a renewal; null if it has no limit
      * @property limit the number of leases that this one allows at the same time; null if it is
      *   shared
-     * @property metadata the text that the holder gave; null if none
-     * @property trace the trace in which the lock was acquired, in the format of the header
-     *   `traceparent`
+     * @property metadata the holder's metadata; null if none
+     * @property trace the holder's trace context at the acquire, as a `traceparent` header
      */
     @ConsistentCopyVisibility
     public data class Holder internal constructor(
@@ -100,12 +101,12 @@ public data class LockInfo internal constructor(
     }
 
     /**
-     * One waiter of a queue.
+     * A waiter in a lock's queue.
      *
      * @property owner the owner id, 32 hexadecimal digits
-     * @property waiting the time for which it has been waiting
-     * @property metadata the text that the waiter gave; null if none
-     * @property trace the trace in which it waits, in the format of the header `traceparent`
+     * @property waiting how long the waiter has been waiting
+     * @property metadata the waiter's metadata; null if none
+     * @property trace the waiter's trace context, as a `traceparent` header
      */
     @ConsistentCopyVisibility
     public data class Waiter internal constructor(

@@ -6,18 +6,17 @@ import kotlin.time.Duration
 import kotlin.time.Duration.Companion.milliseconds
 
 /**
- * The numbers of one group of locks, since the client connected.
+ * The metrics of one group of locks, since the client connected.
  *
  * @property group the option `group` of the locks, or their names up to the first slash
- * @property waiting the number of waiters that wait now
- * @property held the number of leases that are held now
- * @property expired the number of leases that ended because no renewal came in time, or because
- *   their time was limited
+ * @property waiting the current number of waiters
+ * @property held the current number of held leases
+ * @property expired the number of leases that expired, for lack of a timely renewal or at their
+ *   time limit
  * @property revoked the number of leases that the backend ended early
- * @property renewalFailures the number of renewals that failed; each is tried again
- * @property waitTime the length of the waits, by outcome: `acquired`, `timeout`, `cancelled` or
- *   `unavailable`
- * @property useTime the time for which ended leases were held
+ * @property renewalFailures the number of failed renewals, each of which is retried
+ * @property waitTime the wait times by outcome: `acquired`, `timeout`, `cancelled` or `unavailable`
+ * @property useTime the hold times of the leases that have ended
  */
 @ConsistentCopyVisibility
 public data class Stats internal constructor(
@@ -31,25 +30,25 @@ public data class Stats internal constructor(
     val useTime: Histogram,
 ) {
     /**
-     * The distribution of time spans.
+     * A histogram of durations.
      *
-     * @property buckets the buckets, shortest spans first
+     * @property buckets the buckets, in ascending order
      */
     @ConsistentCopyVisibility
     public data class Histogram internal constructor(val buckets: List<Bucket>) {
-        /** The number of spans. */
+        /** The number of samples. */
         val count: Long get() = buckets.sumOf { it.count }
 
-        /** The total length of the spans. */
+        /** The sum of the samples. */
         val sum: Duration get() = buckets.fold(Duration.ZERO) { sum, bucket -> sum + bucket.sum }
     }
 
     /**
-     * The time spans of about the same length.
+     * One bucket of a histogram.
      *
-     * @property upTo the longest span in this bucket; null for the last bucket
-     * @property count the number of spans
-     * @property sum the total length of the spans
+     * @property upTo the upper bound; null for the last bucket
+     * @property count the number of samples
+     * @property sum the sum of the samples
      */
     @ConsistentCopyVisibility
     public data class Bucket internal constructor(val upTo: Duration?, val count: Long, val sum: Duration)
@@ -73,11 +72,11 @@ public data class Stats internal constructor(
 }
 
 /**
- * The effect of one event in the deployment on its locks.
+ * The effect of one kind of failure on the deployment's locks.
  *
  * @property subject the event, such as `restart`, `memory` or `failover`
- * @property safety `safe`, `unknown` or `risk`. At `risk`, a lock can be lost early, and two
- *   programs may hold it for a while
+ * @property safety `safe`, `unknown` or `risk`. At `risk`, a lock can be lost early, so that two
+ *   holders overlap
  * @property text the consequence, in one sentence
  * @property remedy the command or setting that improves the guarantee; null if there is none
  */

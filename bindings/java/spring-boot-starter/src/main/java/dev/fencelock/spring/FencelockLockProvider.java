@@ -22,8 +22,8 @@ import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
 
 /**
- * Keeps the locks of ShedLock. The starter has such a bean; create your own to wrap it in a {@code
- * KeepAliveLockProvider}. These locks have no fence.
+ * A lock provider for ShedLock. The starter defines such a bean; create your own to wrap it in a
+ * {@code KeepAliveLockProvider}. These locks have no fence.
  *
  * <p>The server keeps a lock for {@code lockAtMostFor} and {@code lockAtLeastFor}, each up to 24 h.
  * Longer times and extensions need this process to keep running.
@@ -141,7 +141,7 @@ public final class FencelockLockProvider implements ExtensibleLockProvider {
                 release();
                 return Optional.empty();
             } catch (FencelockException error) {
-                // The lease is still valid, and the timer tries again.
+                // The lease is still valid, and the timer retries.
                 LOG.warn(error.getMessage());
             }
             return Optional.of(handleFor(configuration, start));

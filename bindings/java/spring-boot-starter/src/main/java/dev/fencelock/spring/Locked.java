@@ -16,29 +16,30 @@ import java.lang.annotation.Target;
  * public Order buy(long id) { … }
  * }</pre>
  *
- * <p>A call keeps its lock until it returns, so the callbacks of its commit run under the lock. If the
- * method joins an open transaction, the lock lasts until that transaction's callbacks have run. After
- * the commit, a lost lock or a failed release is only logged.
+ * <p>A call keeps its lock until it returns, so its commit callbacks run under the lock. If the
+ * method joins an open transaction, the lock lasts until that transaction's callbacks have run.
+ * After the commit, a lost lock or a failed release is only logged.
  *
- * <p>The thread that holds a name can lock it again, also in such a callback. You can also
- * annotate the method in an interface or a superclass, or compose an annotation of your own.
+ * <p>The lock is reentrant, including in such a callback. You can also annotate the method in an
+ * interface or a superclass, or compose an annotation of your own.
  *
  * <p>Without a {@link #fence}, a lock that is known to be lost rolls the transaction back, with a
  * {@link dev.fencelock.LockLostException}. An interrupt ends the wait for the lock with a {@link
  * dev.fencelock.CancelledException}.
  *
- * <p><b>The work must be done when the method returns.</b> So it can't return a future, a stream, a
+ * <p><b>The work must be done when the method returns</b>, so it can't return a future, a stream, a
  * function or a reactive type. An {@code @Async} method locks on its own thread, and returns a
- * completed future. An unfinished future keeps the lock until it ends. With a {@link #fence}, the
- * call then fails with {@link dev.fencelock.UnfencedException}, because other threads have no fence.
+ * completed future. An unfinished future keeps the lock until it completes, and with a {@link
+ * #fence} the call then fails with {@link dev.fencelock.UnfencedException}, because other threads
+ * have no fence.
  *
- * <p><b>Mistakes stop the start</b> with an {@link dev.fencelock.InvalidArgumentException} that lists
- * them. This includes methods that Spring can't proxy. A lazy bean fails when Spring creates it.
+ * <p><b>Mistakes fail the startup</b> with an {@link dev.fencelock.InvalidArgumentException} that
+ * lists them, including methods that Spring can't proxy. A lazy bean fails when Spring creates it.
  *
- * <p>Like {@code @Transactional}, the annotation has no effect on calls from inside the same object.
- * Use {@link Locks} there.
+ * <p>Like {@code @Transactional}, the annotation has no effect on calls from inside the same
+ * object, so use {@link Locks} there.
  *
- * <p>Each text can contain placeholders such as <code>${shop.name}</code>.
+ * <p>Each string attribute can contain placeholders such as <code>${shop.name}</code>.
  */
 @Target({ElementType.METHOD, ElementType.ANNOTATION_TYPE})
 @Retention(RetentionPolicy.RUNTIME)
@@ -55,15 +56,15 @@ public @interface Locked {
      * <p>Expressions in <code>#{…}</code> can use parameters ({@code #id} or {@code #p0}) and beans
      * ({@code @tenant.id()}). An argument's value is only text, and is never evaluated.
      *
-     * <p>A collection or an array gives one name for each element. Each name can have one collection.
-     * If empty collections leave no name, the call fails.
+     * <p>A collection or an array gives one name for each element, and each name can contain one
+     * collection. The call fails if empty collections leave no name to lock.
      *
-     * <p>A value must have the same text in all processes. Others, and null, fail the call with an
-     * {@link dev.fencelock.InvalidArgumentException}. These types are allowed:
+     * <p>A value must have the same string form in all processes, so null and other types fail the
+     * call with an {@link dev.fencelock.InvalidArgumentException}. These types are allowed:
      *
      * <ul>
      *   <li>strings, characters, booleans, enums, {@code UUID} and {@code ObjectId}
-     *   <li>whole numbers, and {@code BigDecimal} without its trailing zeros
+     *   <li>integers, and {@code BigDecimal} without its trailing zeros
      *   <li>{@code Instant}, {@code LocalDate}, {@code LocalDateTime}, {@code LocalTime}, {@code
      *       YearMonth} and {@code Year}, in ISO 8601
      * </ul>
@@ -73,10 +74,11 @@ public @interface Locked {
     String[] value();
 
     /**
-     * The longest wait for the lock. After it, the call throws {@link
+     * The longest wait for the lock, after which the call throws {@link
      * dev.fencelock.LockTimeoutException}.
      *
-     * @return a time with a unit, such as {@code 5s}; empty = the property {@code fencelock.timeout}
+     * @return a duration with a unit, such as {@code 5s}; empty to use the property {@code
+     *     fencelock.timeout}
      */
     String timeout() default "";
 
@@ -86,20 +88,21 @@ public @interface Locked {
      * method can't return another primitive. With {@link #minHold}, each tick of a scheduled job runs
      * on only one instance.
      *
-     * <p>An unreachable backend is still an error. The wait at the fence has {@code
-     * fencelock.timeout}, and you can't set {@link #timeout}. If the thread holds the lock, the method
-     * runs.
+     * <p>An unreachable backend is still an error. You can't set {@link #timeout}, and {@code
+     * fencelock.timeout} limits the wait at the fence. If the thread already holds the lock, the
+     * method runs.
      *
      * @return true to skip instead of waiting
      */
     boolean skipIfLocked() default false;
 
     /**
-     * True to write the lock's token at the start of the method's transaction. The next holder's fenced
-     * transaction then waits for this one, even if the lock is lost. Read and write in that transaction.
-     * The fence doesn't cover other transactions, caches, or entities from before the lock.
+     * True to write the lock's token at the start of the method's transaction. The next holder's
+     * fenced transaction then waits for this one, even if the lock is lost. Read and write in that
+     * transaction, because the fence doesn't cover other transactions, caches, or entities loaded
+     * before the lock.
      *
-     * <p>If the transaction can't be fenced, the method doesn't run. You then get:
+     * <p>If the transaction can't be fenced, the method doesn't run, and you get:
      *
      * <ul>
      *   <li>{@link dev.fencelock.UnsupportedException} without a writable JDBC or MongoDB transaction,
@@ -113,15 +116,15 @@ public @interface Locked {
     boolean fence() default false;
 
     /**
-     * The number of callers that may be in the method at the same time, over all processes.
+     * The number of callers that may be in the method concurrently, across all processes.
      *
      * @return 1 to 1,000,000
      */
     int limit() default 1;
 
     /**
-     * True if the method only reads. Any number of readers run at the same time, and an exclusive
-     * lock excludes them. A reader's lock ends with the method, even in a joined transaction.
+     * True if the method only reads. Readers run concurrently with each other, but not with an
+     * exclusive holder. A reader's lock ends with the method, even in a joined transaction.
      *
      * @return true for a reader
      */
@@ -138,20 +141,20 @@ public @interface Locked {
     boolean fair() default false;
 
     /**
-     * The shortest time for which the name stays taken, counted from the acquire. To run a short
+     * The shortest time for which the lock stays taken, counted from the acquire. To run a short
      * job on only one instance, also set {@link #skipIfLocked}.
      *
-     * @return a time with a unit, such as {@code 1m}; empty = no such time
+     * @return a duration with a unit, such as {@code 1m}; empty for none
      */
     String minHold() default "";
 
     /**
-     * Limits how long a call holds the lock, so that a method that hangs can't block the name forever.
-     * Choose a time well above your longest real work, because the method isn't interrupted: it
+     * Limits how long a call holds the lock, so that a hung method can't keep it forever. Choose a
+     * time well above your longest critical section, because the method isn't interrupted: it
      * continues with a lost lock. With a {@link #fence}, the next holder still waits for the open
      * transaction. A call that re-enters a lock keeps the limit of the outer call.
      *
-     * @return a time with a unit, such as {@code 5m}, of at least 100 ms; empty = no limit
+     * @return a duration with a unit, such as {@code 5m}, of at least 100 ms; empty for no limit
      */
     String maxHold() default "";
 }

@@ -29,8 +29,8 @@ import org.springframework.core.annotation.MergedAnnotations.SearchStrategy;
 import org.springframework.util.ClassUtils;
 
 /**
- * Stops the start if a {@link Locked} has a mistake, or wouldn't take its lock. One exception lists
- * the mistakes of all beans. A later bean, such as a lazy one, fails when Spring creates it.
+ * Fails the startup if a {@link Locked} has a mistake, or wouldn't take its lock. One exception
+ * lists the mistakes of all beans. A later bean, such as a lazy one, fails when Spring creates it.
  *
  * <p>This post-processor has no order, so it sees each bean after Spring has proxied it.
  */
@@ -51,13 +51,16 @@ final class LockedBeans
             "org.springframework.scheduling.annotation.Schedules",
             "org.springframework.messaging.handler.annotation.MessageMapping");
 
-    /** The class of each bean with locks that Spring has created during the start. A test's mocks are missing. */
+    /**
+     * The class of each bean with locks that Spring has created during startup. A test's mocks are
+     * missing.
+     */
     private final Map<String, Class<?>> created = new ConcurrentHashMap<>();
 
     /** The beans with locks that the post-processors got without a proxy. */
     private final Set<String> processedWithoutProxy = ConcurrentHashMap.newKeySet();
 
-    /** The classes that have passed the check since the start. */
+    /** The classes that have passed the check since startup. */
     private final Set<Class<?>> passed = ConcurrentHashMap.newKeySet();
 
     private ConfigurableListableBeanFactory beans;
@@ -179,8 +182,8 @@ final class LockedBeans
             if (hasAny(method, LIFECYCLE_ANNOTATIONS) || method.getName().equals("afterPropertiesSet")) {
                 report.add(
                         method,
-                        "Spring calls a lifecycle method without the proxy, so it takes no lock. At the"
-                                + " start, use an ApplicationRunner. Otherwise, use the bean Locks");
+                        "Spring calls a lifecycle method without the proxy, so it takes no lock. At"
+                                + " startup, use an ApplicationRunner. Otherwise, use the Locks bean");
             }
         }
         if (AnnotatedElementUtils.hasAnnotation(type, Locked.class)) {

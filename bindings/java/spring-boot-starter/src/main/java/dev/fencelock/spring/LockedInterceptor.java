@@ -60,7 +60,7 @@ final class LockedInterceptor implements MethodInterceptor {
         return call.wasSkipped() ? locked.skippedResult : result;
     }
 
-    /** Also rejects mistakes, because a call can come before the check at the end of the start. */
+    /** Also rejects mistakes, because a call can come before the check at the end of startup. */
     private LockedMethod parse(Method called, Class<?> type) {
         LockedMethod locked = new LockedMethod(LockedPointcut.resolve(called, type), type, beans);
         if (!locked.mistakes.isEmpty()) {
@@ -126,7 +126,7 @@ final class LockedInterceptor implements MethodInterceptor {
                 }
                 throw new UnfencedException(
                         "lock \"" + name + "\": the method returned an unfinished future, and other threads"
-                                + " have no fence. Their writes may be stored. Do the work on the method's"
+                                + " have no fence. Their writes may have been committed. Do the work on the method's"
                                 + " own thread, and return a completed future");
             }
             throw DeferredWork.error(name, deferred);

@@ -176,7 +176,7 @@ final class LockedMethod {
         } catch (IllegalArgumentException malformed) {
             // The message below also covers this.
         }
-        mistakes.add(attribute + " \"" + source + "\" isn't a time with a unit, such as 500ms, 5s or 1m");
+        mistakes.add(attribute + " \"" + source + "\" isn't a duration with a unit, such as 500ms, 5s or 1m");
         return null;
     }
 

@@ -16,7 +16,7 @@ import org.springframework.util.ClassUtils;
 import org.springframework.util.ReflectionUtils;
 
 /**
- * Finds the methods with {@link Locked}, for the proxies and for the check at the start. Unlike
+ * Finds the methods with {@link Locked}, for the proxies and for the check at startup. Unlike
  * Spring's own pointcut, it also finds an inherited method that implements an annotated interface.
  */
 final class LockedPointcut extends StaticMethodMatcherPointcut {

@@ -17,8 +17,8 @@ import org.springframework.transaction.support.TransactionCallback;
 import org.springframework.transaction.support.TransactionTemplate;
 
 /**
- * Runs code under a lock where {@link Locked} has no effect: inside the same object, or for a part
- * of a method. Inject the bean by its type. Its locks follow {@code fencelock.ttl} and {@code
+ * Runs code under a lock where {@link Locked} has no effect: inside the same object, or for part of
+ * a method. Inject the bean by its type. Its locks follow {@code fencelock.ttl} and {@code
  * fencelock.timeout}. For other options, such as {@code maxHold}, inject {@link Fencelock}.
  */
 public final class Locks {
@@ -43,7 +43,7 @@ public final class Locks {
      * @param name the name of the lock
      * @param body the work, which must be done when the body returns
      * @return the result of the body
-     * @throws dev.fencelock.LockTimeoutException if {@code fencelock.timeout} is over
+     * @throws dev.fencelock.LockTimeoutException if {@code fencelock.timeout} expires
      * @throws dev.fencelock.CancelledException if an interrupt ends the wait
      * @throws dev.fencelock.LockLostException if the lock was lost during the body
      * @throws dev.fencelock.UnfencedException if the body returns unfinished work, such as a future
@@ -74,15 +74,15 @@ public final class Locks {
     }
 
     /**
-     * Acquires a lock, runs a transaction and releases the lock after the commit's callbacks. The body
-     * runs once at most. If a transaction is open, the body joins it, and the lock ends after its callbacks.
-     * {@link Locked#fence} describes the fence and its errors.
+     * Acquires a lock, runs a transaction and releases the lock after the commit's callbacks. The
+     * body runs at most once. If a transaction is open, the body joins it, and the lock ends after
+     * its callbacks. {@link Locked#fence} describes the fence and its errors.
      *
      * @param <T> the type of the result
      * @param name the name of the lock
      * @param body the reads and writes
      * @return the result of the body
-     * @throws dev.fencelock.LockTimeoutException if {@code fencelock.timeout} is over
+     * @throws dev.fencelock.LockTimeoutException if {@code fencelock.timeout} expires
      * @throws InvalidArgumentException if an open transaction reads from a snapshot
      */
     public <T> T inTransaction(String name, TransactionCallback<T> body) {

@@ -115,7 +115,7 @@ final class NameTemplate {
             isExpression |= variables.contains(gap.group(1));
         }
         if (isExpression) {
-            mistakes.add(quote("only #{...} is evaluated, so all calls would lock this very text. Write the"
+            mistakes.add(quote("only #{...} is evaluated, so all calls would lock this literal name. Write the"
                     + " name like product/#{#id}"));
         }
     }

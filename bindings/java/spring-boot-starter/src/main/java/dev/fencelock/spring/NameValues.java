@@ -96,8 +96,8 @@ final class NameValues implements TypeConverter {
             return "a collection can't be joined with text inside an expression. Give it an expression"
                     + " of its own, as in product/#{#ids}";
         }
-        return "a " + type.getTypeName() + " has no text that is the same for all callers. Use an id:"
-                + " a string, a whole number, an enum, a UUID, a LocalDate, or a collection of them";
+        return "a " + type.getTypeName() + " has no string form that is the same for all callers. Use an id:"
+                + " a string, an integer, an enum, a UUID, a LocalDate, or a collection of them";
     }
 
     @Override

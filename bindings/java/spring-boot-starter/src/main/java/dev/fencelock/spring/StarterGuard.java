@@ -9,8 +9,9 @@ import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.util.ClassUtils;
 
 /**
- * Stops the start if {@link Locked} would have no effect, because Spring Boot is too old or a context lacks
- * the auto-configuration. Every {@code SpringApplication} runs this class, even in a test slice.
+ * Fails the startup if {@link Locked} would have no effect, because Spring Boot is too old or a
+ * context lacks the auto-configuration. Every {@code SpringApplication} runs this class, even in a
+ * test slice.
  */
 final class StarterGuard implements ApplicationContextInitializer<ConfigurableApplicationContext> {
     @Override

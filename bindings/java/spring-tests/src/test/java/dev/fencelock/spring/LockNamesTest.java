@@ -236,7 +236,7 @@ class LockNamesTest {
                 singletonMap(1, 2),
                 Stream.of(1));
         for (Object value : values) {
-            String message = value.getClass().getTypeName() + " has no text";
+            String message = value.getClass().getTypeName() + " has no string form";
             assertRejected(() -> service.any(value), message);
             assertRejected(() -> service.any(singletonList(value)), message);
             assertRejected(() -> service.joined(value), message);

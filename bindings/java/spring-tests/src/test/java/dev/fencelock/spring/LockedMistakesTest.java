@@ -112,7 +112,11 @@ class LockedMistakesTest {
 
     static class Options {
         @Locked(value = "a", timeout = "soon", minHold = "5", maxHold = "60")
-        @Reports({"timeout \"soon\" isn't a time", "minHold \"5\" isn't a time", "maxHold \"60\" isn't a time"})
+        @Reports({
+            "timeout \"soon\" isn't a duration",
+            "minHold \"5\" isn't a duration",
+            "maxHold \"60\" isn't a duration"
+        })
         public void times() {}
 
         @Locked(value = "a", timeout = "-1s", minHold = "2d")

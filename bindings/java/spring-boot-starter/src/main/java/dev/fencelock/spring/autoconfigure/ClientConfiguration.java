@@ -26,12 +26,12 @@ import org.springframework.context.annotation.Lazy;
 import org.springframework.context.annotation.Role;
 import org.springframework.integration.support.locks.LockRegistry;
 
-/** Configures the client, the table of the fences, and beans for the application's libraries. */
+/** Configures the client, the fence table, and beans for the application's libraries. */
 @Configuration(proxyBeanMethods = false)
 @EnableConfigurationProperties(FencelockProperties.class)
 @Import(HealthRegistrar.class)
 public class ClientConfiguration {
-    /** Isn't lazy, so that a wrong setting stops the start. */
+    /** Isn't lazy, so that a wrong setting fails the startup. */
     @Bean
     @Lazy(false)
     @ConditionalOnMissingBean
@@ -77,8 +77,8 @@ public class ClientConfiguration {
     }
 
     /**
-     * Binds the metrics at the end of the start. The client may need the Redis or MongoDB bean, which needs
-     * the registry, and Spring Boot 2 creates the registry's binders first.
+     * Binds the metrics at the end of startup. The client may need the Redis or MongoDB bean, which
+     * needs the registry, and Spring Boot 2 creates the registry's binders first.
      */
     static final class LateMetrics implements MeterBinder, SmartInitializingSingleton {
         private final ObjectProvider<Fencelock> client;

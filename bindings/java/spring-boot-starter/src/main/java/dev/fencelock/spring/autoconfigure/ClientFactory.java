@@ -60,8 +60,8 @@ final class ClientFactory {
     }
 
     private static RuntimeException needsUrl(String reason) {
-        String cure = ". Set fencelock.url to the server that keeps the locks, such as redis://host:6379";
-        return new InvalidConfigurationPropertyValueException("fencelock.url", null, reason + cure);
+        String fix = ". Set fencelock.url to the server that keeps the locks, such as redis://host:6379";
+        return new InvalidConfigurationPropertyValueException("fencelock.url", null, reason + fix);
     }
 
     /** Never prefers one server to the other, because a new dependency would then move the locks. */

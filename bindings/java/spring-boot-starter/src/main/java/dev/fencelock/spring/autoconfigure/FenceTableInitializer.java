@@ -22,7 +22,7 @@ import org.springframework.core.type.AnnotatedTypeMetadata;
 import org.springframework.util.ClassUtils;
 
 /**
- * Creates the table of the fences in the primary data source.
+ * Creates the fence table in the primary data source.
  *
  * <p>It runs after the migrations. They may create the table themselves, and Flyway rejects a schema that
  * already has a table.
@@ -67,7 +67,9 @@ final class FenceTableInitializer implements SmartInitializingSingleton {
         }
     }
 
-    /** Prefers the URL of a pool, because a connection to a server that is down would delay the start. */
+    /**
+     * Prefers the URL of a pool, because a connection to a server that is down would delay startup.
+     */
     private static boolean isEmbedded(DataSource source) throws SQLException {
         BeanWrapper pool = PropertyAccessorFactory.forBeanPropertyAccess(source);
         for (String property : Arrays.asList("jdbcUrl", "url")) {

@@ -7,7 +7,7 @@ import org.springframework.boot.context.properties.source.InvalidConfigurationPr
 import org.springframework.core.Ordered;
 import org.springframework.core.env.Environment;
 
-/** The properties of fencelock. */
+/** Configuration properties of fencelock. */
 @ConfigurationProperties("fencelock")
 public class FencelockProperties {
     /**
@@ -17,7 +17,7 @@ public class FencelockProperties {
     public static final int DEFAULT_ORDER = Ordered.LOWEST_PRECEDENCE - 1;
 
     /**
-     * URL of the backend that keeps the locks, such as redis://localhost:6379. By default, the
+     * URL of the backend that keeps the locks, such as redis://localhost:6379. Defaults to the
      * server in Spring Boot's properties for Redis or MongoDB.
      */
     private String url;
@@ -29,12 +29,12 @@ public class FencelockProperties {
     private String password;
 
     /**
-     * Redis replicas that must have a lock before it counts: a number, or "auto" for one replica if
-     * the primary has any online. Overrides fl.replicas in the URL.
+     * Number of Redis replicas that must acknowledge a lock before it counts, or "auto" for one
+     * replica if the primary has any online. Overrides fl.replicas in the URL.
      */
     private String replicas;
 
-    /** Longest time that @Locked and Locks wait for a lock. */
+    /** Maximum time that @Locked and Locks wait for a lock. */
     private Duration timeout = Duration.ofSeconds(30);
 
     /** Time for which the backend keeps a lock of @Locked, Locks or the LockRegistry after a crash. */
@@ -43,7 +43,9 @@ public class FencelockProperties {
     /** Order of the advice for @Locked. Advice with a lower order runs outside the lock. */
     private int order = DEFAULT_ORDER;
 
-    /** Ends the database session of a holder that has lost its lock and blocks the fence. */
+    /**
+     * Whether to end the database session of a holder that has lost its lock and blocks the fence.
+     */
     private boolean evictStale;
 
     private final Jdbc jdbc = new Jdbc();
@@ -132,10 +134,13 @@ public class FencelockProperties {
 
     /** The fence in SQL databases. */
     public static class Jdbc {
-        /** Creates the table of the fences at the start if it is missing. */
+        /** When to create the fence table at startup, if it is missing. */
         private InitializeSchema initializeSchema = InitializeSchema.EMBEDDED;
 
-        /** Allows a fence on a lazy routing data source. The route must be chosen before the locked method. */
+        /**
+         * Whether to allow a fence on a lazy routing data source. The route must be chosen before
+         * the locked method is called.
+         */
         private boolean allowLazyRouting;
 
         public boolean isAllowLazyRouting() {
@@ -155,11 +160,11 @@ public class FencelockProperties {
         }
     }
 
-    /** The mode for creating the table of the fences at the start. */
+    /** The mode for creating the fence table at startup. */
     public enum InitializeSchema {
         /** Your migrations create the table. */
         NEVER,
-        /** The table is created if the primary data source is H2 in memory. */
+        /** The table is created if the primary data source is an in-memory H2 database. */
         EMBEDDED,
         /** The table is created in the primary data source. */
         ALWAYS

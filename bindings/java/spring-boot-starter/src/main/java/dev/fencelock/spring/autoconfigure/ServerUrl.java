@@ -102,7 +102,7 @@ final class ServerUrl {
         }
     }
 
-    /** The core trusts the system's authorities, and can't read the stores of the JVM. */
+    /** The core trusts the system's CA certificates, and can't read the stores of the JVM. */
     private static void checkStores(boolean usesTls) {
         for (String store : Arrays.asList("javax.net.ssl.trustStore", "javax.net.ssl.keyStore")) {
             if (usesTls && System.getProperty(store) != null) {

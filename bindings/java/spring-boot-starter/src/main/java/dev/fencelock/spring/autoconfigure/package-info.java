@@ -1,2 +1,2 @@
-/** The client, its properties and the beans for other libraries. These classes aren't meant for applications. */
+/** The client, its properties and the beans for other libraries. These classes are internal. */
 package dev.fencelock.spring.autoconfigure;

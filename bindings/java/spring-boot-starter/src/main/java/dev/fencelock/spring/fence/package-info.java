@@ -1,2 +1,2 @@
-/** The fence on the connection or session that Spring has bound. These classes aren't meant for applications. */
+/** The fence on the connection or session that Spring has bound. These classes are internal. */
 package dev.fencelock.spring.fence;
