@@ -12,7 +12,7 @@ function wrongType(value, what, expected) {
 function text(value, what) {
   if (typeof value !== 'string') wrongType(value, what, 'a string')
   // Half a surrogate pair would silently become another name on its way to UTF-8.
-  if (!value.isWellFormed()) throw new InvalidArgumentError(`${what} cannot be written as UTF-8`)
+  if (!value.isWellFormed()) throw new InvalidArgumentError(`${what} cannot be encoded as UTF-8`)
   return value
 }
 
@@ -21,12 +21,12 @@ function number(value, what) {
 }
 
 function count(value, what) {
-  return typeof value === 'number' ? value : wrongType(value, what, 'a whole number')
+  return typeof value === 'number' ? value : wrongType(value, what, 'an integer')
 }
 
 function countOrAuto(value, what) {
   const is = typeof value === 'number' || value === 'auto'
-  return is ? value : wrongType(value, what, "'auto' or a whole number")
+  return is ? value : wrongType(value, what, "'auto' or an integer")
 }
 
 function flag(value, what) {

@@ -9,22 +9,22 @@ export * from './info.js'
 /** The version of this package. */
 export const version: string
 
-/** The address of the locks, and the timeouts for the server. Times are in milliseconds. */
+/** Options of a client. Times are in milliseconds. */
 export interface ClientOptions {
-  /** The limit for making the first connection: 1 ms to 1 h, default 5000. */
+  /** The timeout for the first connection: 1 ms to 1 h, default 5000. */
   connectTimeout?: number
-  /** The limit for one request: 1 ms to 1 h, default 2000, or 10000 on MongoDB. */
+  /** The timeout of one request: 1 ms to 1 h, default 2000, or 10000 on MongoDB. */
   requestTimeout?: number
   /**
-   * `true` = `connect` returns at once, and the first request connects. Use it for services that
-   * start before their backend.
+   * If `true`, `connect` returns at once and the first request connects, so that a service can
+   * start before its backend.
    */
   lazy?: boolean
-  /** The text before the name in the key (Redis), default `fencelock:`. */
+  /** The key prefix (Redis), default `fencelock:`. */
   prefix?: string
   /**
-   * The number of replicas that must confirm each grant and renewal (Redis), default 0. With
-   * `'auto'`, only a grant waits, for one replica, and only if the primary has any online.
+   * The number of replicas that must confirm each acquire and renewal (Redis), default 0. With
+   * `'auto'`, only an acquire waits, for one replica, and only if the primary has any online.
    */
   replicas?: number | 'auto'
   /**
@@ -34,12 +34,12 @@ export interface ClientOptions {
   longestTtl?: number
   /** The collection with the locks (MongoDB), as `database.collection`. */
   collection?: string
-  /** The node below which the locks are (ZooKeeper), default `/fencelock`. */
+  /** The parent node of the locks (ZooKeeper), default `/fencelock`. */
   root?: string
   /**
-   * The lock library that your other services use (ZooKeeper), default `curator`. Its locks and
-   * fencelock's exclude each other. Once you set it, a lock's name can't contain `/` or `%`, so the
-   * parents of the lock's node belong in `root`.
+   * The lock library that your other services use (ZooKeeper), default `curator`, so that its locks
+   * and fencelock's exclude each other. Once you set it, a lock's name can't contain `/` or `%`, so
+   * the parents of the lock's node belong in `root`.
    */
   nodeLayout?: 'curator' | 'kazoo' | 'curator-rw' | 'kazoo-rw' | 'plain'
   /** The user name for the servers, which replaces the one in the URL unless it is empty. */
@@ -49,11 +49,11 @@ export interface ClientOptions {
    * percent-encoding, and never appears in a message.
    */
   password?: string
-  /** A file with the password. Each new connection reads it again, like the TLS files. */
+  /** A file with the password, which is reread for each new connection, like the TLS files. */
   passwordFile?: string
-  /** A PEM file with certificate authorities, instead of the system's (Redis, ZooKeeper). */
+  /** A PEM file with the CA certificates that replace the system's (Redis, ZooKeeper). */
   tlsCa?: string
-  /** A PEM file with the client's certificate (Redis, ZooKeeper). */
+  /** A PEM file with the client certificate (Redis, ZooKeeper). */
   tlsCert?: string
   /** A PEM file with the key of that certificate. */
   tlsKey?: string
@@ -67,26 +67,25 @@ export interface ClientOptions {
 export interface LockOptions {
   /**
    * Limits the wait of `acquire`, `using` and `transaction`, unless the call has its own `timeout`:
-   * 0 to 10 years, default forever. 0 = one attempt. `tryAcquire` ignores this option.
+   * 0 to 10 years, default forever. 0 makes one attempt. `tryAcquire` ignores this option.
    */
   timeout?: number
   /**
    * The time for which the backend keeps a lease without renewal: 100 ms to 24 h, default 30 000.
    */
   ttl?: number
-  /** `false` = a fixed lease. It ends after `ttl` unless you call {@link Lease.renew}. */
+  /** If `false`, the lease ends after `ttl` unless you call {@link Lease.renew}. */
   renew?: boolean
   /**
-   * The longest time for which a lease may be held, for holders that may hang or miss their
-   * release: at least 100 ms. It never changes `ttl`.
+   * The longest time for which a lease may be held, even if its holder hangs or misses the release:
+   * at least 100 ms. It never changes `ttl`.
    */
   maxHold?: number
   /**
-   * The shortest time for which the name stays taken after the acquire: up to 24 h. An earlier
+   * The shortest time for which the lock stays taken after the acquire: up to 24 h. An earlier
    * release still returns at once.
    *
-   * Use it for a short job that all servers start at the same time. Then only one server runs the
-   * job.
+   * Use it for a short job that all servers start at the same time, but only one should run.
    */
   minHold?: number
   /**
@@ -94,10 +93,12 @@ export interface LockOptions {
    * lock.
    */
   limit?: number
-  /** `true` = a reader. Any number of readers share the name, and exclusive locks exclude them. */
+  /**
+   * Makes the lock a reader. Readers share the name, but exclude an exclusive holder.
+   */
   shared?: boolean
   /**
-   * `true` = waiters get the lock in FIFO order across clients. By default, clients take turns,
+   * If `true`, waiters get the lock in FIFO order across clients. By default, clients take turns,
    * which is faster under contention: a release passes the lock to this client's next waiter, for
    * up to 16 callers or 100 ms, so no waiter starves. Readers, semaphores, and locks with `minHold`
    * or without renewals are always fair, as are all locks on `file:` and `memory:`.
@@ -112,8 +113,8 @@ export interface LockOptions {
 /** The timeout of a wait. */
 export interface WaitOptions {
   /**
-   * Milliseconds, at most 10 years. 0 = one attempt, which can succeed. The default is the lock's
-   * {@link LockOptions.timeout}.
+   * Milliseconds, at most 10 years. 0 makes one attempt, which can succeed. The default is the
+   * lock's {@link LockOptions.timeout}.
    */
   timeout?: number
 }
@@ -128,18 +129,18 @@ export interface AcquireOptions extends WaitOptions {
 export interface TransactionOptions {
   /**
    * Milliseconds for all waits before the body: for the lock, for a connection and at the fence
-   * row. A connection always gets a second, and MySQL counts the wait at the row in whole seconds.
-   * The default is the lock's {@link LockOptions.timeout}, or forever on a lease.
+   * row. A connection always gets at least a second, and MySQL counts the wait at the row in whole
+   * seconds. The default is the lock's {@link LockOptions.timeout}, or forever on a lease.
    */
   timeout?: number
   /**
-   * Ends those waits when it is aborted. The call then rejects with the signal's reason, and never
-   * runs the body. An abort has no effect once the body has begun.
+   * Ends those waits when it is aborted, so that the call rejects with the signal's reason and
+   * never runs the body. An abort has no effect once the body has begun.
    */
   signal?: AbortSignal
   /**
-   * `true` = after a second at the fence row, end the database session of a holder whose lock has
-   * expired. That holder's transaction rolls back. No effect on SQLite and MongoDB.
+   * If `true`, ends the database session of a holder whose lock has expired, after a wait of one
+   * second at the fence row. That holder's transaction rolls back. No effect on SQLite and MongoDB.
    */
   evictStale?: boolean
   /** The isolation level, for a pool. An adapter chooses the level in its `begin`. */
@@ -155,25 +156,27 @@ export type TransactionBody<Tx, T> = (tx: Tx, lease: Lease) => T | PromiseLike<T
 /**
  * Connects to a backend: `redis://…`, `unix://…`, `redis-cluster://…`, `redis-sentinel://…`,
  * `redis-quorum://…`, the same with TLS as `rediss…`, `mongodb://…`, `mongodb+srv://…`,
- * `zookeeper://…`, `file:///dir` for the processes of one machine, `memory:` or `memory:NAME` for
- * this process and its workers.
+ * `zookeeper://…`, `file:///dir` for the processes of one machine, and `memory:` or `memory:NAME`
+ * for this process and its workers.
  *
- * Without a URL, it reads the environment variable FENCELOCK_URL. It makes one handshake and fails
- * fast. These options override those in the URL (`fl.prefix=…` and so on).
+ * Without a URL, it reads the environment variable FENCELOCK_URL. It performs one handshake, so
+ * that a wrong setting fails fast. These options override those in the URL (`fl.prefix=…` and so
+ * on).
  *
  * Rejects with InvalidArgumentError, UnsupportedError, AuthFailedError, or UnavailableError within
  * the connect timeout.
  */
 export function connect(url?: string | null, options?: ClientOptions): Promise<Client>
 
-/** Does the same as {@link connect} for scripts: blocks this thread. */
+/** Works like {@link connect}, but blocks this thread. Meant for scripts. */
 export function connectSync(url?: string | null, options?: ClientOptions): Client
 
 /** The options of {@link Client.close}. */
 export interface CloseOptions {
   /**
    * Also releases all leases, even after a plain close. Their holders see a loss, but another
-   * holder can enter before they stop. So use it where no work can be left, such as after a test.
+   * holder can enter before they stop, so use it only where no work can be left, such as after a
+   * test.
    */
   force?: boolean
 }
@@ -181,14 +184,14 @@ export interface CloseOptions {
 /**
  * The connections to one backend, with one watchdog for all locks. {@link connect} returns it.
  *
- * A client doesn't keep the process alive. The normal end of the process releases all leases.
+ * A client doesn't keep the process alive, and a normal exit releases all leases.
  */
 export class Client implements AsyncDisposable, Disposable {
   private constructor()
 
   /**
-   * Creates a lock. No I/O. Throws InvalidArgumentError, or UnsupportedError if the backend lacks
-   * an option.
+   * Creates a lock, without acquiring it or doing any I/O. Throws InvalidArgumentError, or
+   * UnsupportedError if the backend lacks an option.
    */
   lock(name: string, options?: LockOptions): Lock
 
@@ -206,7 +209,7 @@ export class Client implements AsyncDisposable, Disposable {
    * Takes over the lease behind a string from `Lease.detach`, in any process and language. Only one
    * resume succeeds. The new lease has a full ttl and a higher token, and `maxHold` starts again.
    *
-   * Rejects with LockLostError if the lease was resumed before, or has ended. Rejects with
+   * Rejects with LockLostError if the lease was already resumed or has ended, and with
    * InvalidArgumentError if the string is damaged, or belongs to another prefix or kind of backend.
    * The other errors are those of `acquire` without a timeout.
    */
@@ -219,8 +222,8 @@ export class Client implements AsyncDisposable, Disposable {
   inspect(name: string): Promise<LockInfo>
 
   /**
-   * Returns all names of this backend and prefix that are held. It reads all keys, so use it only
-   * by hand.
+   * Returns all locks of this backend and prefix that have a holder or a waiter. This scans all
+   * keys, so use it only for administration.
    */
   list(): Promise<LockInfo[]>
 
@@ -231,8 +234,8 @@ export class Client implements AsyncDisposable, Disposable {
   stats(): Stats[]
 
   /**
-   * Returns the deployment's guarantees: do locks survive a restart, a full memory, a failover? It
-   * asks the servers. Some servers don't reveal everything.
+   * Returns the deployment's guarantees, such as whether locks survive a restart, memory pressure
+   * or a failover. It queries the servers, some of which don't reveal all their settings.
    */
   guarantees(): Promise<Guarantee[]>
 
@@ -240,22 +243,22 @@ export class Client implements AsyncDisposable, Disposable {
    * Ends all leases of the name, including those of other clients. Returns `false` if there were
    * none.
    *
-   * For emergencies only: a former holder finds out later. Until then, two holders may believe that
-   * they hold the lock.
+   * Use it only in emergencies, because the former holder keeps working alongside the next one
+   * until it finds out.
    */
   forceRelease(name: string): Promise<boolean>
 
   /**
-   * Ends all waits and new requests with ClosedError, and closes the connections once the last
+   * Ends all waits and rejects new requests with ClosedError. The connections close after the last
    * lease has ended.
    *
    * Held leases work as before, so running work keeps its lock. The call emits one warning that
-   * names such locks, but doesn't wait for them, so it resolves within 500 ms. You can close a
-   * client twice.
+   * names such locks, but doesn't wait for them, so it resolves within 500 ms. Closing a client
+   * again is harmless.
    */
   close(options?: CloseOptions): Promise<void>
 
-  /** Does the same as {@link close} for scripts: blocks this thread. */
+  /** Works like {@link close}, but blocks this thread. Meant for scripts. */
   closeSync(options?: CloseOptions): void
 
   /** True once the client was closed. */
@@ -269,8 +272,7 @@ export class Client implements AsyncDisposable, Disposable {
 }
 
 /**
- * A name plus options. Creating a lock doesn't acquire anything, and each acquire returns a new
- * lease.
+ * A distributed lock. Creating one doesn't acquire anything, and each acquire returns a new lease.
  */
 export class Lock {
   private constructor()
@@ -279,10 +281,10 @@ export class Lock {
   readonly name: string
 
   /**
-   * Waits for the lock. The process stays alive during the wait.
+   * Waits for the lock, and keeps the process alive meanwhile.
    *
-   * The first attempt always gets its reply, within the request timeout. In an outage, the call
-   * retries until its timeout, or for 30 s without one.
+   * Even with a shorter timeout, the first attempt waits up to the request timeout for its reply.
+   * In an outage, the call retries until its timeout, or for 30 s without one.
    *
    * Rejects with LockTimeoutError, UnavailableError, AuthFailedError, ConflictError,
    * UnsupportedError, ClosedError, InvalidArgumentError, or the signal's reason. A failed acquire
@@ -299,8 +301,8 @@ export class Lock {
    * If the lease was lost, the call rejects with LockLostError. If `body` threw an error too, the
    * call rejects with that error, and the loss is its last `cause`.
    *
-   * If the backend doesn't reply to the release, you get a warning instead of an error. The release
-   * then continues in the background until the deadline.
+   * If the backend doesn't reply to the release, fencelock only emits a warning, and retries in the
+   * background until the deadline.
    */
   using<T>(body: (lease: Lease) => T | PromiseLike<T>, options?: AcquireOptions): Promise<T>
 
@@ -308,17 +310,17 @@ export class Lock {
    * Runs a database transaction under the lock, and releases the lock after the commit. Returns the
    * result of `body`.
    *
-   * Other holders wait for your commit in the database, even if the lock expires before. Your
+   * Other holders wait for your commit in the database, even if the lock expires first. Your
    * database needs a small table for that, which `fencelock fence postgresql` prints.
    *
    * The lock must be exclusive, and may have several names. It is free when the call returns.
    *
    * A call inside the body with other names and the same target joins the transaction. Such calls
-   * run one after another. If the body of one throws, the whole transaction rolls back.
+   * run one after another, and if one of them throws, the whole transaction rolls back.
    *
-   * A call inside the body with one of its names is independent, and waits for the commit. Without
-   * a timeout, it rejects with LockTimeoutError if the body still runs after 5 s. To re-enter, use
-   * {@link Lease.transaction} on the body's lease.
+   * A call inside the body with one of the same names is independent, and waits for the commit.
+   * Without a timeout, it rejects with LockTimeoutError if the body still runs after 5 s. To
+   * re-enter, use {@link Lease.transaction} on the body's lease.
    *
    * Rejects with the errors of {@link acquire}, of `body` and of your driver, and with these:
    *
@@ -335,8 +337,8 @@ export class Lock {
   ): Promise<T>
 
   /**
-   * Does the same on a connection from a pool. The body must not begin, commit or roll back on that
-   * connection, or release it. Savepoints are fine.
+   * Runs the transaction on a connection from a pool. The body may use savepoints, but must not
+   * begin, commit or roll back on that connection, or release it.
    */
   // biome-ignore lint/suspicious/noExplicitAny: this package doesn't depend on the drivers
   transaction<T, Connection = any>(
@@ -346,21 +348,21 @@ export class Lock {
   ): Promise<T>
 
   /**
-   * Does the same as {@link acquire} for scripts: blocks this thread. If this thread holds the lock
-   * itself, it can't release the lock meanwhile. Renewals continue.
+   * Works like {@link acquire}, but blocks this thread. Meant for scripts. If this thread holds the
+   * lock itself, it can't release the lock meanwhile. Renewals continue.
    */
   acquireSync(options?: WaitOptions): Lease
 
-  /** Does the same as {@link tryAcquire} for scripts: blocks this thread. */
+  /** Works like {@link tryAcquire}, but blocks this thread. Meant for scripts. */
   tryAcquireSync(): Lease | null
 }
 
 /**
  * A held lock. Any code that has the lease may release it.
  *
- * A lease that you forget isn't released when it is garbage-collected, because the work may still
- * be running. You get a warning with its name. The lease then ends with `maxHold` or with the
- * client. It doesn't keep the process alive.
+ * Garbage collection doesn't release a lease that you forget, because the work may still be
+ * running. You get a warning with its name, and the lease lasts until `maxHold`, a forced close or
+ * the exit of the process. It doesn't keep the process alive.
  */
 export class Lease implements AsyncDisposable, Disposable {
   private constructor()
@@ -376,19 +378,20 @@ export class Lease implements AsyncDisposable, Disposable {
    * rejects a bigint, so send `String(lease.token)`.
    *
    * Only tokens of exclusive locks show which holder is newer. Readers and holders of a semaphore
-   * exist next to each other, so your database must not reject the lower one of their tokens.
+   * run concurrently, so your database must not reject the lower of their tokens.
    */
   readonly token: bigint
 
   /** The fencing token of each name, for a lock over several names. */
   readonly tokens: Record<string, bigint>
 
-  /** True while the lock is yours. Computed from the clock, without I/O. False after a release. */
+  /**
+   * True while the lock is yours, and false after a release. It only reads the clock.
+   */
   readonly held: boolean
 
   /**
-   * True once the lease was lost. Computed from the clock, without I/O. It never becomes false
-   * again.
+   * True once the lease is lost, which is final. Computed from the clock, without I/O.
    */
   readonly lost: boolean
 
@@ -411,30 +414,30 @@ export class Lease implements AsyncDisposable, Disposable {
    * Extends the lease to `ttl` milliseconds from now, by default the lock's ttl. It never shortens
    * the lease, nor extends it beyond `maxHold`. You need it only with `renew: false`.
    *
-   * Rejects with LockLostError when the lock is no longer yours. Rejects with UnavailableError
-   * after an outage of 30 s; the lease then lasts until its deadline. Rejects with
-   * InvalidArgumentError if `ttl` is below 100 ms or above 24 h.
+   * Rejects with LockLostError if the lock is no longer yours, and with InvalidArgumentError if
+   * `ttl` is below 100 ms or above 24 h. After an outage of 30 s it rejects with UnavailableError,
+   * and the lease lasts until its deadline.
    */
   renew(ttl?: number): Promise<void>
 
   /**
-   * Stops the renewals, and resolves to a string for `Client.resume`. The string has no credentials.
-   * The lock stays held for a full ttl; call `renew(ttl)` first for more time. This object then
+   * Stops the renewals, and resolves to a credential-free string for `Client.resume`. The lock
+   * stays held for a full ttl, so call `renew(ttl)` first if you need longer. This object then
    * behaves like a released lease, so the end of its block leaves the lock alone.
    *
-   * Rejects with UnsupportedError unless this is an exclusive lease of one name, on Redis, MongoDB
-   * or `memory:`. Rejects with InvalidArgumentError inside a transaction. The other errors are
-   * those of `renew`. A failed call doesn't end the lease or its renewals.
+   * Rejects with UnsupportedError unless this is an exclusive lease of one name, on Redis without a
+   * quorum, MongoDB or `memory:`, and with InvalidArgumentError inside a transaction. The other
+   * errors are those of `renew`. A failed call doesn't end the lease or its renewals.
    */
   detach(): Promise<string>
 
   /**
-   * Runs a database transaction under this lease, which may have several.
-   * See {@link Lock.transaction}. Inside a body that has this lease, the call re-enters, and joins
-   * the transaction on the same target.
+   * Runs a database transaction under this lease, which can run several. See {@link
+   * Lock.transaction}. Inside a body that has this lease, the call re-enters, and joins the
+   * transaction on the same target.
    *
-   * Rejects with LockLostError if another holder has been in the database since the lease began. In
-   * that case, this transaction has written nothing.
+   * Rejects with LockLostError, without writing anything, if another holder has fenced a
+   * transaction since the lease began.
    */
   transaction<T, Tx>(
     adapter: Adapter<Tx>,
@@ -442,7 +445,7 @@ export class Lease implements AsyncDisposable, Disposable {
     options?: TransactionOptions,
   ): Promise<T>
 
-  /** Does the same on a connection from a pool. */
+  /** Runs the transaction on a connection from a pool. */
   // biome-ignore lint/suspicious/noExplicitAny: this package doesn't depend on the drivers
   transaction<T, Connection = any>(
     pool: Pool,
@@ -451,16 +454,16 @@ export class Lease implements AsyncDisposable, Disposable {
   ): Promise<T>
 
   /**
-   * Releases the lock and hands it to the next waiter. `held` is false from the call on. You may
-   * call it again: after a success it does nothing, after an error it asks the backend again.
+   * Releases the lock and hands it to the next waiter. `held` is false as soon as you call it. A
+   * second call does nothing after a success, and retries after an error.
    *
-   * Rejects with LockLostError when the lease had ended before. Rejects with UnavailableError when
-   * an outage outlasts the lease, or lasts for 30 s. The release then continues in the background
-   * until the deadline.
+   * Rejects with LockLostError if the lease had already ended. Rejects with UnavailableError if an
+   * outage outlasts the lease or lasts for 30 s, in which case the release continues in the
+   * background until the deadline.
    */
   release(): Promise<void>
 
-  /** Does the same as {@link release} for scripts: blocks this thread. */
+  /** Works like {@link release}, but blocks this thread. Meant for scripts. */
   releaseSync(): void
 
   /**
@@ -491,17 +494,17 @@ export type ErrorCode =
   | 'INTERNAL'
 
 /**
- * The base of all errors of this package. The message is one line that names the lock and the
- * remedy. Passwords never appear in it.
+ * The base of all errors of this package. The message is one line that names the lock and the fix,
+ * and never contains a password.
  */
 export class FencelockError extends Error {
   /** The stable code of the error, for programs. */
   readonly code: ErrorCode
 }
 
-/** The wait for the lock reached its timeout. It leaves nothing behind. */
+/** The wait for the lock timed out, and left nothing behind. */
 export class LockTimeoutError extends FencelockError {
-  /** `TIMEOUT`, always. */
+  /** Always `TIMEOUT`. */
   readonly code: 'TIMEOUT'
   /**
    * The holder at that time; null if the lock was just free, or the backend didn't reply in time.
@@ -512,72 +515,72 @@ export class LockTimeoutError extends FencelockError {
 }
 
 /**
- * The lease passed its deadline, or the backend reports that the lock is no longer yours. Final.
+ * The lease is lost for good, because its deadline has passed or the backend has dropped it.
  */
 export class LockLostError extends FencelockError {
-  /** `LOST`, always. */
+  /** Always `LOST`. */
   readonly code: 'LOST'
 }
 
 /** The call was cancelled. An aborted acquire rejects with the signal's reason instead. */
 export class CancelledError extends FencelockError {
-  /** `CANCELLED`, always. */
+  /** Always `CANCELLED`. */
   readonly code: 'CANCELLED'
 }
 
-/** The client has been closed, or the process is ending. */
+/** The client has been closed, or the process is exiting. */
 export class ClosedError extends FencelockError {
-  /** `CLOSED`, always. */
+  /** Always `CLOSED`. */
   readonly code: 'CLOSED'
 }
 
 /** An error that never occurs in Node, because Node doesn't fork its process. */
 export class ForkedError extends FencelockError {
-  /** `FORKED`, always. */
+  /** Always `FORKED`. */
   readonly code: 'FORKED'
 }
 
-/** A name, option, timeout or URL is not allowed. The message lists the allowed values. */
+/** A name, option, timeout or URL is invalid. The message lists the allowed values. */
 export class InvalidArgumentError extends FencelockError {
-  /** `INVALID_ARGUMENT`, always. */
+  /** Always `INVALID_ARGUMENT`. */
   readonly code: 'INVALID_ARGUMENT'
 }
 
 /** This version doesn't support the server, the URL scheme or the stored layout. */
 export class UnsupportedError extends FencelockError {
-  /** `UNSUPPORTED`, always. */
+  /** Always `UNSUPPORTED`. */
   readonly code: 'UNSUPPORTED'
 }
 
 /** The backend didn't reply, or can't serve locks now. */
 export class UnavailableError extends FencelockError {
-  /** `UNAVAILABLE`, always. */
+  /** Always `UNAVAILABLE`. */
   readonly code: 'UNAVAILABLE'
 }
 
 /** The backend rejected the credentials, or they lack a permission that the lock needs. */
 export class AuthFailedError extends FencelockError {
-  /** `AUTH_FAILED`, always. */
+  /** Always `AUTH_FAILED`. */
   readonly code: 'AUTH_FAILED'
 }
 
-/** The backend has other data under the key of the lock. fencelock left it untouched. */
+/** The lock's key contains other data, which fencelock has left untouched. */
 export class ConflictError extends FencelockError {
-  /** `CONFLICT`, always. */
+  /** Always `CONFLICT`. */
   readonly code: 'CONFLICT'
 }
 
 /**
  * A fenced transaction ended or failed inside its body, or ran on a replica. Writes that the body
- * committed itself stay stored, so don't retry blindly. The message names the cure.
+ * committed itself aren't undone, so don't retry blindly. The message explains the fix.
  */
 export class UnfencedError extends FencelockError {
-  /** `UNFENCED`, always. */
+  /** Always `UNFENCED`. */
   readonly code: 'UNFENCED'
 }
 
 /** A bug in fencelock. */
 export class InternalError extends FencelockError {
-  /** `INTERNAL`, always. */
+  /** Always `INTERNAL`. */
   readonly code: 'INTERNAL'
 }

@@ -1,9 +1,8 @@
 // The types of the reports about locks. index.d.ts exports them.
 
 /**
- * The state of one name at one instant, as the backend knew it. It may be out of date when you read
- * it, so never base decisions on it. Fields such as `owner` and `token` are those of the first
- * holder.
+ * A snapshot of a lock's state in the backend. It may be out of date when you read it, so never
+ * base decisions on it. Fields such as `owner` and `token` are those of the first holder.
  */
 export interface LockInfo {
   /** The name of the lock, without prefix or root. */
@@ -23,9 +22,9 @@ export interface LockInfo {
   ttlLeftMs: number | null
   /** The `metadata` of the holder's lock. */
   metadata: string | null
-  /** All leases of the name, the oldest first. */
+  /** All leases of the name, oldest first. */
   holders: HolderInfo[]
-  /** The server's waiters in the order of service, and then this client's local waiters. */
+  /** The server's waiters in queue order, followed by this client's local waiters. */
   queue: WaiterInfo[]
 }
 
@@ -45,11 +44,11 @@ export interface HolderInfo {
   limit: number | null
   /** The `metadata` of the holder's lock. */
   metadata: string | null
-  /** The trace that acquired the lease, in the format of the header `traceparent`. */
+  /** The holder's trace context at the acquire, as a `traceparent` header. */
   trace: string | null
 }
 
-/** One waiter of a queue. */
+/** A waiter in a lock's queue. */
 export interface WaiterInfo {
   /** The owner id of the waiter. */
   owner: string
@@ -57,57 +56,57 @@ export interface WaiterInfo {
   waitingMs: number
   /** The `metadata` of the waiter's lock. */
   metadata: string | null
-  /** The trace that waits, in the format of the header `traceparent`. */
+  /** The waiter's trace context, as a `traceparent` header. */
   trace: string | null
 }
 
-/** The stats of the locks of one group, since the client connected. */
+/** The metrics of one group of locks, since the client connected. */
 export interface Stats {
   /** The option `group` of the locks, or their names up to the first `/`. */
   group: string
-  /** The number of waiters that wait now. */
+  /** The current number of waiters. */
   waiting: number
-  /** The number of leases held now. */
+  /** The current number of held leases. */
   held: number
   /**
-   * The number of leases lost because they expired: no renewal came in time, or `maxHold` was over.
+   * The number of leases that expired, for lack of a timely renewal or at `maxHold`.
    */
   expired: number
   /** The number of leases that the backend ended early. */
   revoked: number
-  /** The number of failed renewals. Each one is tried again. */
+  /** The number of failed renewals, each of which is retried. */
   renewalFailures: number
-  /** The length of waits, by outcome. */
+  /** Wait times by outcome. */
   waitTime: Record<'acquired' | 'timeout' | 'cancelled' | 'unavailable', Histogram>
-  /** The time for which ended leases were held. */
+  /** Hold times of the leases that have ended. */
   useTime: Histogram
 }
 
-/** Durations, sorted into buckets. */
+/** A histogram of durations. */
 export interface Histogram {
-  /** The number of all samples. */
+  /** The total number of samples. */
   count: number
   /** The sum of all samples, in milliseconds. */
   sumMs: number
-  /** The buckets, the shortest durations first. */
+  /** The buckets, in ascending order. */
   buckets: Bucket[]
 }
 
-/** Samples of about the same duration. */
+/** One bucket of a histogram. */
 export interface Bucket {
-  /** The longest duration in this bucket, in milliseconds; null for the last bucket. */
+  /** The bucket's upper bound in milliseconds; null for the last bucket. */
   upToMs: number | null
   /** The number of samples. */
   count: number
-  /** Their sum in milliseconds. */
+  /** The sum of the samples, in milliseconds. */
   sumMs: number
 }
 
-/** One event that a deployment may suffer, and its consequence for locks. */
+/** A failure that a deployment may suffer, and its consequence for locks. */
 export interface Guarantee {
   /** The subject, such as `restart`, `memory` or `failover`. */
   subject: string
-  /** `risk` if the event can end a lock early, so that two holders have it for a while. */
+  /** `risk` if the event can end a lock early, so that two holders overlap. */
   safety: 'safe' | 'unknown' | 'risk'
   /** The consequence, in one sentence. */
   text: string

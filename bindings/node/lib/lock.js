@@ -11,7 +11,7 @@ const { activeTrace, link } = require('./tracing.js')
 const ACQUIRE_OPTIONS = { timeout: check.number, signal: check.signal }
 const ACQUIRE_SYNC_OPTIONS = { timeout: check.number }
 
-/** A name plus options. See index.d.ts next to this file. */
+/** A distributed lock. See index.d.ts next to this file. */
 class Lock {
   #native
   #client

@@ -63,7 +63,7 @@ impl Client {
         bridge.run(env, false, Call::new(self.0.inspect(name)))
     }
 
-    /// Returns all names that are held.
+    /// Returns all locks that have a holder or a waiter.
     #[napi(catch_unwind)]
     pub fn list(&self, env: Env, bridge: &Bridge) -> Result<CallResult, NativeError> {
         bridge.run(env, false, Call::new(self.0.list()))

@@ -45,7 +45,7 @@ impl Fence {
 
 #[napi]
 impl Fence {
-    /// Returns the rest of the timeout in milliseconds, if there is one.
+    /// Returns the remaining timeout in milliseconds, if there is one.
     #[napi(catch_unwind)]
     pub fn time_left(&self) -> Option<f64> {
         self.0.time_left().map(millis)

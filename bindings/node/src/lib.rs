@@ -8,8 +8,8 @@
 //!   environment ends first.
 //! - Every native function catches panics, because a panic in a synchronous function ends the
 //!   process.
-//! - Errors are made in JavaScript, in the async function that failed. So their stack shows the
-//!   caller.
+//! - Errors are made in JavaScript, in the async function that failed, so that their stack shows
+//!   the caller.
 
 mod bridge;
 mod client;

@@ -68,7 +68,7 @@ class Instance {
     for (const handle of this.#collected.splice(0)) this.#enter('call', `{"free":[${handle}]}`)
     const { ended = [], delay = null } = this.#enter('turn') ?? {}
     for (const outcome of ended) this.#end(outcome)
-    // The timer is set anew in each turn, because a Worker's timer ends with its request.
+    // The timer is set again in each turn, because a Worker's timer ends with its request.
     clearTimeout(this.#timer)
     if (delay === null && this.#awaited === 0) return
     this.#timer = setTimeout(() => this.turn(), Math.ceil(Math.min(delay ?? MAX_DELAY, MAX_DELAY)))

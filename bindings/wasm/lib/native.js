@@ -2,7 +2,7 @@
 
 // Takes the place of the Node binding's native module, with the same classes and functions.
 //
-// Each Redis client has its own instance of the module. So the end of a Worker's request, or a
+// Each Redis client has its own instance of the module, so the end of a Worker's request, or a
 // panic, leaves nothing behind in other clients. All `memory:` clients share one instance.
 
 const { env } = require('node:process')
@@ -58,9 +58,9 @@ function begin(instance, call, { wrap, isAwaited = true } = {}) {
   return id
 }
 
-function rejectBlocking(isBlocking, cure) {
+function rejectBlocking(isBlocking, fix) {
   if (!isBlocking) return
-  throw { code: 'UNSUPPORTED', message: `WebAssembly has no blocking calls; use \`${cure}\`` }
+  throw { code: 'UNSUPPORTED', message: `WebAssembly has no blocking calls; use \`${fix}\`` }
 }
 
 /** Returns a time as a text, because JSON has neither NaN nor Infinity. */

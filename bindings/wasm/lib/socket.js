@@ -1,6 +1,6 @@
 'use strict'
 
-// The sockets of the core. The host looks up names, and does TLS with its own authorities.
+// The sockets of the core. The host resolves names, and does TLS with its own CA certificates.
 
 const net = require('node:net')
 const tls = require('node:tls')

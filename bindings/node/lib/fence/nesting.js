@@ -20,7 +20,7 @@ const { Wait } = require('./wait.js')
 
 /** Milliseconds for which a call without a timeout waits for a body that may be awaiting it. */
 const NESTED_TIMEOUT = 5000
-const CURES =
+const HINT =
   'The call began in the body of a transaction that has this name. To join that transaction, ' +
   "call lease.transaction on the body's lease, with the same target. To wait for the commit, " +
   "set a timeout and don't await the call in the body"
@@ -77,7 +77,7 @@ async function runSeparately(call) {
     })
   } catch (error) {
     if (!(error instanceof LockTimeoutError && isBlocked())) throw error
-    throw Object.assign(new LockTimeoutError(`${error.message}. ${CURES}`), error)
+    throw Object.assign(new LockTimeoutError(`${error.message}. ${HINT}`), error)
   } finally {
     clearInterval(timer)
     listener?.[Symbol.dispose]()

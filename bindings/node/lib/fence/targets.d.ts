@@ -43,7 +43,7 @@ export interface SqlAdapter<Tx> extends AdapterBase<Tx> {
 
 /** Connects fencelock to the transactions of MongoDB. `Tx` is the driver's `ClientSession`. */
 export interface MongoAdapter<Tx> extends AdapterBase<Tx> {
-  /** `mongodb`, always. */
+  /** Always `mongodb`. */
   dialect: 'mongodb'
   /** Runs a command in the session, and returns the reply. Rejects with the driver's error. */
   execute(tx: Tx, statement: MongoStatement): unknown
@@ -57,7 +57,7 @@ export type Adapter<Tx> = SqlAdapter<Tx> | MongoAdapter<Tx>
 
 /** The members by which fencelock recognises a pool of `pg`. */
 export interface PgPool {
-  /** Hands out a connection. */
+  /** Checks out a connection. */
   connect(): unknown
   /** The number of connections. */
   readonly totalCount: number
@@ -65,7 +65,7 @@ export interface PgPool {
 
 /** The member by which fencelock recognises a pool of `mysql2`, with promises or callbacks. */
 export interface MysqlPool {
-  /** Hands out a connection. */
+  /** Checks out a connection. */
   getConnection(...args: never[]): unknown
 }
 

@@ -47,7 +47,7 @@ const mysql2 = {
     return mysqlDialects.get(key)
   },
   async begin(connection, isolation) {
-    // After BEGIN, a deadlock would bring autocommit back, and later statements would be stored.
+    // After BEGIN, a deadlock would bring autocommit back, and later statements would be committed.
     const [reply] = await connection.query('SET @fencelock = @@autocommit, autocommit = 0')
     // Like BEGIN, end a transaction that the connection's last user left open, and its snapshot.
     if (reply.serverStatus & SERVER_STATUS_IN_TRANS) await connection.query('COMMIT')
