@@ -23,14 +23,15 @@
  *
  * These rules hold for every function:
  *
- * Objects. All types are opaque. You free each object with the function of its type. Free functions
- * accept NULL. You may free objects in any order, from any thread and while other threads are using
- * them: a call in progress runs to its end. A freed object, or an object of another type, never
- * causes a crash. The call fails with FENCELOCK_INVALID_ARGUMENT, or returns its value for "none".
- * Pointers to objects are not addresses. Never dereference them.
+ * Objects. All types are opaque, and each has its own free function, which accepts NULL. You may
+ * free objects in any order, from any thread and while other threads are using them: a call in
+ * progress runs to its end. A freed object, or an object of another type, never causes a crash: the
+ * call fails with FENCELOCK_INVALID_ARGUMENT, or returns its value for "none". Pointers to objects
+ * are not addresses, so never dereference them.
  *
- * Threads. You may call every function from any thread at any time, also from the callbacks of this
- * library, but not from a signal handler. No function keeps a lock that belongs to your program.
+ * Threads. You may call every function from any thread at any time, including from the callbacks of
+ * this library, but not from a signal handler. No function keeps a lock that belongs to your
+ * program.
  *
  * Strings. All strings are UTF-8 and end with NUL. The library copies the strings that you pass. A
  * returned string belongs to its object, and is valid until you free that object.
@@ -38,20 +39,20 @@
  * Times. All times are in milliseconds, and their names end in _ms.
  *
  * Errors. A function that can fail returns a fencelock_code. If you pass `err`, the function always
- * sets *err. After a failure, *err is a new error, and you free it. After a success, *err is NULL.
- * A failure also sets the other results to NULL, false or 0. A panic inside the library never
- * reaches your code: it becomes FENCELOCK_INTERNAL.
+ * sets *err, to NULL after a success, or else to a new error that you must free. A failure also
+ * sets the other results to NULL, false or 0. A panic inside the library never reaches your code:
+ * it becomes FENCELOCK_INTERNAL.
  *
  * Fork. A forked child can't use the objects of its parent. It holds no locks, and freeing the
  * objects has no effect. Every other call fails with FENCELOCK_FORKED. Connect a new client in the
  * child. For ZooKeeper, this is impossible if the parent has ever had a ZooKeeper client.
  *
  * Exit. When the process ends normally, exit() releases all leases and ends all waits within 500
- * ms. On Linux, it does so after all exit functions and destructors of C++, which can therefore
- * still use locks. Elsewhere, those that you registered before the first connect run after the
- * release. On every system, such a function can rely on the library to start no more callbacks,
- * although a slow one may still be running. The library starts its threads with the first client,
- * and is never unloaded.
+ * ms. On Linux, it does so after all exit functions and C++ destructors, which can therefore still
+ * use locks. Elsewhere, those that you registered before the first connect run after the release.
+ * On every system, such a function can rely on the library to start no more callbacks, although a
+ * slow one may still be running. The library starts its threads with the first client, and is never
+ * unloaded.
  */
 
 #ifndef FENCELOCK_H
@@ -81,8 +82,7 @@
 #define FENCELOCK_TIMEOUT 1
 
 /**
- * The lease passed its deadline, or the backend says that the lock is no longer yours. This is
- * final.
+ * The lease is lost for good, because its deadline has passed or the backend has dropped it.
  */
 #define FENCELOCK_LOST 2
 
@@ -97,12 +97,12 @@
 #define FENCELOCK_CLOSED 4
 
 /**
- * The object belongs to the process that this one was forked from.
+ * The object belongs to the parent of this forked process.
  */
 #define FENCELOCK_FORKED 5
 
 /**
- * An argument, option, URL or object is not allowed. The message says which values are allowed.
+ * An argument, option, URL or object is invalid. The message lists the allowed values.
  */
 #define FENCELOCK_INVALID_ARGUMENT 6
 
@@ -122,7 +122,7 @@
 #define FENCELOCK_AUTH_FAILED 9
 
 /**
- * The backend has other data under the lock's name. fencelock left it untouched.
+ * The lock's key contains other data, which fencelock has left untouched.
  */
 #define FENCELOCK_CONFLICT 10
 
@@ -132,7 +132,7 @@
 #define FENCELOCK_INTERNAL 11
 
 /**
- * The work of a fenced transaction has left the fence. No function of this version returns it.
+ * The work of a fenced transaction ran outside the fence. No function of this version returns it.
  */
 #define FENCELOCK_UNFENCED 12
 
@@ -147,7 +147,7 @@
 #define FENCELOCK_STATE_FREE 0
 
 /**
- * A lease of fencelock holds the lock, in any language.
+ * A fencelock client, in any language, holds the lock.
  */
 #define FENCELOCK_STATE_HELD 1
 
@@ -157,7 +157,7 @@
 #define FENCELOCK_STATE_FOREIGN 2
 
 /**
- * The last lease was released, but the name stays taken until its min_hold is over.
+ * The last lease was released, but the lock stays taken until its min_hold has elapsed.
  */
 #define FENCELOCK_STATE_COOLDOWN 3
 
@@ -178,11 +178,12 @@
 typedef struct fencelock_client fencelock_client;
 
 /**
- * Options of a client. An option that you don't set comes from the URL, or has its default. Made
- * by fencelock_client_options_new(), freed by the caller with fencelock_client_options_free(). You
- * may use them for several calls, and free them as soon as a call has returned.
+ * Options of a client. An option that you don't set comes from the URL, or has its default.
+ * Created by fencelock_client_options_new(), freed by the caller with
+ * fencelock_client_options_free(). You may use them for several calls, and free them as soon as a
+ * call has returned.
  *
- * A setter cannot fail: fencelock_connect_with() reports the first value that is not allowed.
+ * A setter cannot fail: fencelock_connect_with() reports the first invalid value.
  */
 typedef struct fencelock_client_options fencelock_client_options;
 
@@ -193,9 +194,8 @@ typedef struct fencelock_client_options fencelock_client_options;
 typedef struct fencelock_error fencelock_error;
 
 /**
- * A snapshot of one lock, as the backend knew it at one instant. It never changes. Show it to
- * people and tools, but never base a decision on it. Freed by the caller with
- * fencelock_info_free().
+ * An immutable snapshot of a lock's state in the backend. Use it for diagnostics, and never base a
+ * decision on it. Freed by the caller with fencelock_info_free().
  */
 typedef struct fencelock_info fencelock_info;
 
@@ -216,7 +216,7 @@ typedef struct fencelock_json fencelock_json;
 typedef struct fencelock_lease fencelock_lease;
 
 /**
- * A name plus options. Creating a lock object does not acquire anything. All threads may share it,
+ * A distributed lock. Creating a lock object does not acquire anything. All threads may share it,
  * and each acquire is a separate waiter. Created by fencelock_lock_new(), freed by the caller with
  * fencelock_lock_free().
  */
@@ -227,7 +227,7 @@ typedef struct fencelock_lock fencelock_lock;
  * fencelock_lock_options_new(), freed by the caller with fencelock_lock_options_free(). You may
  * use them for several calls, and free them as soon as a call has returned.
  *
- * A setter cannot fail: fencelock_lock_new() reports the first value that is not allowed.
+ * A setter cannot fail: fencelock_lock_new() reports the first invalid value.
  */
 typedef struct fencelock_lock_options fencelock_lock_options;
 
@@ -245,8 +245,8 @@ typedef int32_t fencelock_code;
 
 /**
  * Receives the result of fencelock_acquire_async(). It runs exactly once, on a thread of the
- * library, with all signals of the host blocked. It may run before fencelock_acquire_async() has
- * returned. It may call the library. It may block, and other callbacks continue meanwhile. It must
+ * library, with all signals of the host blocked, and possibly before fencelock_acquire_async() has
+ * returned. It may call the library, and may block without delaying other callbacks, but must
  * neither throw nor longjmp out.
  *
  * @param code FENCELOCK_OK, or an error code as from fencelock_acquire(); FENCELOCK_CANCELLED
@@ -267,8 +267,8 @@ typedef void (*fencelock_acquire_callback)(fencelock_code code,
 typedef int32_t fencelock_state;
 
 /**
- * Receives one line of the log. It runs on a thread of the library that does nothing else. It may
- * block and may call the library. It must neither throw nor longjmp out.
+ * Receives one line of the log, on a dedicated thread of the library. It may block and call the
+ * library, but must neither throw nor longjmp out.
  *
  * @param level FENCELOCK_LOG_WARNING or FENCELOCK_LOG_ERROR.
  * @param message One line of UTF-8 without a line break, valid during the call.
@@ -296,7 +296,7 @@ const char *fencelock_version(void);
 fencelock_code fencelock_error_code(const fencelock_error *err);
 
 /**
- * Returns one line that names the lock, the failure and the remedy. It never contains passwords.
+ * Returns one line that names the lock, the failure and the fix. It never contains passwords.
  *
  * @param err Any error.
  * @return UTF-8, valid until the error is freed; "" for NULL or a freed error.
@@ -356,7 +356,7 @@ fencelock_client_options *fencelock_client_options_new(void);
 void fencelock_client_options_free(fencelock_client_options *options);
 
 /**
- * Sets the timeout of the first connection, and for an acquire that never gets a reply.
+ * Sets the timeout for the first connection, and for an acquire that never gets a reply.
  *
  * @param connect_timeout_ms Milliseconds; default 5000, allowed 1 to 3600000.
  */
@@ -364,7 +364,8 @@ void fencelock_client_options_set_connect_timeout_ms(fencelock_client_options *o
                                                      int64_t connect_timeout_ms);
 
 /**
- * Sets the timeout of one request, and so of a try. Calls with more time repeat their request.
+ * Sets the timeout of one request, and thus of fencelock_try_acquire(). Calls with more time retry
+ * the request.
  *
  * @param request_timeout_ms Milliseconds; default 2000 (MongoDB: 10000), allowed 1 to 3600000.
  */
@@ -372,29 +373,29 @@ void fencelock_client_options_set_request_timeout_ms(fencelock_client_options *o
                                                      int64_t request_timeout_ms);
 
 /**
- * Makes fencelock_connect_with() return at once, so that the first request connects. Use this for
- * a program that may start before its server.
+ * Makes fencelock_connect_with() return at once and connect on the first request, so that a
+ * program can start before its server.
  *
  * @param lazy Default false.
  */
 void fencelock_client_options_set_lazy(fencelock_client_options *options, bool lazy);
 
 /**
- * Sets how many replicas must acknowledge a grant or a renewal before it counts (Redis).
+ * Sets how many replicas must acknowledge an acquire or a renewal before it counts (Redis).
  *
  * @param replicas Default 0, allowed up to 100.
  */
 void fencelock_client_options_set_replicas(fencelock_client_options *options, uint32_t replicas);
 
 /**
- * Makes each grant wait for one replica if the primary has any online (Redis), as
+ * Makes each acquire wait for one replica if the primary has any online (Redis), as
  * `fl.replicas=auto` does in a URL. Renewals and releases never wait.
  */
 void fencelock_client_options_set_replicas_auto(fencelock_client_options *options);
 
 /**
- * Sets the longest ttl that a lock may have (Redis quorum). A restarted or emptied
- * server gives no votes for this time. All clients of the servers need the same value.
+ * Sets the longest ttl that a lock may have (Redis quorum). A restarted or flushed server doesn't
+ * vote for this long, so all clients of the servers need the same value.
  *
  * @param longest_ttl_ms Milliseconds; default 30000, allowed 3000 to 86400000.
  */
@@ -424,7 +425,7 @@ void fencelock_client_options_set_collection(fencelock_client_options *options,
 void fencelock_client_options_set_root(fencelock_client_options *options, const char *root);
 
 /**
- * Sets the naming scheme for the nodes of waiters (ZooKeeper). It decides which other libraries
+ * Sets the naming scheme for the nodes of waiters (ZooKeeper), which decides which other libraries
  * the lock excludes.
  *
  * @param node_layout "curator" (the default), "kazoo", "curator-rw", "kazoo-rw" or "plain".
@@ -449,8 +450,8 @@ void fencelock_client_options_set_username(fencelock_client_options *options, co
 void fencelock_client_options_set_password(fencelock_client_options *options, const char *password);
 
 /**
- * Sets a file with the password, which replaces a password in the URL. Each new connection reads
- * it again, like the TLS files.
+ * Sets a file with the password, which replaces a password in the URL. The file is reread for each
+ * new connection, like the TLS files.
  *
  * @param file UTF-8, copied: the path.
  */
@@ -458,15 +459,15 @@ void fencelock_client_options_set_password_file(fencelock_client_options *option
                                                 const char *file);
 
 /**
- * Sets a PEM file with the authorities that may have signed the server's certificate. They replace
- * the authorities of the system (Redis and ZooKeeper with TLS).
+ * Sets a PEM file with the CA certificates that verify the server, in place of the system's (Redis
+ * and ZooKeeper with TLS).
  *
  * @param file UTF-8, copied: the path.
  */
 void fencelock_client_options_set_tls_ca(fencelock_client_options *options, const char *file);
 
 /**
- * Sets the PEM files with the client's certificate and its private key (Redis and ZooKeeper with
+ * Sets the PEM files with the client certificate and its private key (Redis and ZooKeeper with
  * TLS).
  *
  * @param cert UTF-8, copied: the path of the certificate, with its intermediate certificates.
@@ -508,15 +509,15 @@ void fencelock_lock_options_free(fencelock_lock_options *options);
 void fencelock_lock_options_set_timeout_ms(fencelock_lock_options *options, int64_t timeout_ms);
 
 /**
- * Sets how long the backend keeps a lease without renewal. After a crash of the holder, waiters
- * wait this long.
+ * Sets how long the backend keeps a lease without renewal, and thus how long waiters wait if the
+ * holder crashes.
  *
  * @param ttl_ms Milliseconds; default 30000, allowed 100 to 86400000 (24 h).
  */
 void fencelock_lock_options_set_ttl_ms(fencelock_lock_options *options, int64_t ttl_ms);
 
 /**
- * Sets the automatic renewal of leases. Without it, a lease ends when its ttl is over, unless
+ * Turns automatic renewal on or off. Without it, a lease ends when its ttl expires, unless
  * fencelock_lease_renew() extends it to a full ttl again.
  *
  * @param renew Default true.
@@ -524,17 +525,17 @@ void fencelock_lock_options_set_ttl_ms(fencelock_lock_options *options, int64_t 
 void fencelock_lock_options_set_renew(fencelock_lock_options *options, bool renew);
 
 /**
- * Sets the longest time that a lease may be held, even with renewals. It guards against a holder
- * that hangs. After this time, the lease is lost.
+ * Sets the longest time that a lease may be held. After that time the lease is lost, even if it is
+ * renewed, so that a hung holder can't keep the lock.
  *
  * @param max_hold_ms Milliseconds, at least 100, whatever the ttl is; -1 = no limit, the default.
  */
 void fencelock_lock_options_set_max_hold_ms(fencelock_lock_options *options, int64_t max_hold_ms);
 
 /**
- * Sets the shortest time that the name stays taken, counted from the acquire. An earlier release
- * still returns at once. So a job that all your machines start at the same time runs once, even if
- * it is short.
+ * Sets the shortest time that the lock stays taken, counted from the acquire, so that a short job
+ * that all your machines start at the same time runs only once. An earlier release still returns
+ * at once.
  *
  * @param min_hold_ms Milliseconds; default 0, allowed up to 86400000 (24 h).
  */
@@ -549,8 +550,7 @@ void fencelock_lock_options_set_min_hold_ms(fencelock_lock_options *options, int
 void fencelock_lock_options_set_limit(fencelock_lock_options *options, uint32_t limit);
 
 /**
- * Makes the lock a reader: any number of readers share a name, and an exclusive lock excludes
- * them.
+ * Makes the lock a reader, which shares it with other readers but not with an exclusive holder.
  *
  * @param shared Default false.
  */
@@ -583,7 +583,7 @@ void fencelock_lock_options_set_metadata(fencelock_lock_options *options, const 
 void fencelock_lock_options_set_group(fencelock_lock_options *options, const char *group);
 
 /**
- * Connects to a backend. It makes one handshake, and fails fast.
+ * Connects to a backend. It performs one handshake, so that a wrong setting fails fast.
  *
  * @param url UTF-8: "redis://host/", "mongodb://...", "zookeeper://...", "file:///dir" (the
  * processes of one machine), "memory:" (this process only) and their variants; NULL = the URL in
@@ -596,7 +596,7 @@ void fencelock_lock_options_set_group(fencelock_lock_options *options, const cha
 fencelock_code fencelock_connect(const char *url, fencelock_client **client, fencelock_error **err);
 
 /**
- * Connects like fencelock_connect(), with options. They take precedence over options in the URL.
+ * Connects like fencelock_connect(), with options that take precedence over those in the URL.
  *
  * @param url As in fencelock_connect().
  * @param options NULL = the defaults. You still own them.
@@ -610,8 +610,8 @@ fencelock_code fencelock_connect_with(const char *url,
                                       fencelock_error **err);
 
 /**
- * Ends all waits and new requests of the client with FENCELOCK_CLOSED, and closes its connections
- * once its last lease has ended. You still have to free the client. You may close it twice.
+ * Ends all waits and rejects new requests with FENCELOCK_CLOSED. The connections close after the
+ * last lease has ended. Closing again is harmless, and you still have to free the client.
  *
  * Held leases work as before, so running work keeps its lock. The call logs one warning that names
  * such locks, but doesn't wait for them, so it returns within 500 ms.
@@ -626,8 +626,8 @@ fencelock_code fencelock_client_close(fencelock_client *client, fencelock_error 
  * Closes the client like fencelock_client_close(), and releases all its leases, even if their work
  * is still running. It also works after fencelock_client_close(), and returns within 500 ms.
  *
- * The holders see their leases as lost, but another holder can enter before they stop. So use it
- * where no work can be left, such as at the end of a test.
+ * The holders see their leases as lost, but another holder can enter before they stop, so use it
+ * only where no work can be left, such as at the end of a test.
  *
  * @param client Any client, also while other threads are using it.
  * @param[out] err See fencelock_error.
@@ -704,21 +704,22 @@ const char *fencelock_lock_name(const fencelock_lock *lock);
 void fencelock_lock_free(fencelock_lock *lock);
 
 /**
- * Waits for the lock. Blocks the calling thread. Signals are handled meanwhile and do not end the
- * wait. To end it from another thread, use fencelock_acquire_async() or fencelock_client_close().
+ * Blocks the calling thread until it gets the lock. Signals are handled meanwhile, but do not end
+ * the wait. To end it from another thread, use fencelock_acquire_async() or
+ * fencelock_client_close().
  *
  * @param lock The lock.
- * @param timeout_ms Milliseconds, up to 10 years; -1 = forever; 0 = one attempt, which can succeed
- * but neither queues nor overtakes a waiter; FENCELOCK_DEFAULT_TIMEOUT = the lock's own. The first
- * attempt always gets its reply, within the request timeout. Apart from that, the call returns by
- * the timeout + 50 ms. Without a timeout, it tolerates an outage of 30 s.
+ * @param timeout_ms Milliseconds, up to 10 years; -1 to wait forever, or FENCELOCK_DEFAULT_TIMEOUT
+ * for the lock's own. 0 makes one attempt, which neither queues nor overtakes a waiter. The call
+ * returns within 50 ms of the timeout, except that the first attempt waits up to the request
+ * timeout for its reply.
  * @param[out] lease The lease, to be freed with fencelock_lease_free(), which also releases it;
  * NULL on failure.
  * @param[out] err See fencelock_error.
- * @return FENCELOCK_OK = the lock is held. FENCELOCK_TIMEOUT = not acquired.
- * FENCELOCK_UNAVAILABLE: the backend never replied within the connect timeout or, once queued,
- * for 30 s. FENCELOCK_AUTH_FAILED, FENCELOCK_CONFLICT, FENCELOCK_UNSUPPORTED as the backend says.
- * FENCELOCK_CLOSED, FENCELOCK_FORKED, FENCELOCK_INVALID_ARGUMENT.
+ * @return FENCELOCK_OK if the lock is held. FENCELOCK_TIMEOUT if it was not acquired in time.
+ * FENCELOCK_UNAVAILABLE if an outage lasts until the timeout, or for 30 s without one.
+ * FENCELOCK_AUTH_FAILED, FENCELOCK_CONFLICT or FENCELOCK_UNSUPPORTED if the backend rejects the
+ * request. FENCELOCK_CLOSED, FENCELOCK_FORKED, FENCELOCK_INVALID_ARGUMENT.
  */
 fencelock_code fencelock_acquire(fencelock_lock *lock,
                                  int64_t timeout_ms,
@@ -726,15 +727,15 @@ fencelock_code fencelock_acquire(fencelock_lock *lock,
                                  fencelock_error **err);
 
 /**
- * Acquires the lock if it is free and has no waiters. Never queues.
- * The server gets the request timeout for its reply.
+ * Acquires the lock if it is free and has no waiters. It never queues, and waits up to the request
+ * timeout for the server's reply.
  *
  * @param lock The lock.
  * @param[out] lease As in fencelock_acquire(); NULL on failure.
  * @param[out] err See fencelock_error.
- * @return FENCELOCK_OK = the lock is held. FENCELOCK_TIMEOUT = not acquired. This is a failure, so
- * that a caller that only checks for FENCELOCK_OK never works without the lock. All other codes as
- * in fencelock_acquire().
+ * @return FENCELOCK_OK if the lock is held. FENCELOCK_TIMEOUT if it is taken, which counts as a
+ * failure so that a caller that only checks for FENCELOCK_OK never works without the lock. All
+ * other codes as in fencelock_acquire().
  */
 fencelock_code fencelock_try_acquire(fencelock_lock *lock,
                                      fencelock_lease **lease,
@@ -751,8 +752,8 @@ fencelock_code fencelock_try_acquire(fencelock_lock *lock,
  * @param[out] op The operation, to be freed with fencelock_op_free(); NULL on failure. You may
  * pass NULL if you will not cancel.
  * @param[out] err See fencelock_error.
- * @return FENCELOCK_OK = started. FENCELOCK_INVALID_ARGUMENT, FENCELOCK_FORKED; FENCELOCK_CLOSED
- * when the process is exiting.
+ * @return FENCELOCK_OK if the wait has started. FENCELOCK_INVALID_ARGUMENT, FENCELOCK_FORKED;
+ * FENCELOCK_CLOSED when the process is exiting.
  */
 fencelock_code fencelock_acquire_async(fencelock_lock *lock,
                                        int64_t timeout_ms,
@@ -762,9 +763,9 @@ fencelock_code fencelock_acquire_async(fencelock_lock *lock,
                                        fencelock_error **err);
 
 /**
- * Cancels an acquire in the background. The waiter withdraws from the queue. The
- * callback still runs, with FENCELOCK_CANCELLED or with a lease that was acquired just before, so
- * check the code. Never blocks. A second call, or a call after the end, has no effect.
+ * Cancels an acquire in the background, so that the waiter leaves the queue. The callback still
+ * runs, with FENCELOCK_CANCELLED or with a lease that was acquired just before, so check the code.
+ * Never blocks. A second call, or a call after the end, has no effect.
  *
  * @param op The operation.
  * @return FENCELOCK_OK; FENCELOCK_INVALID_ARGUMENT if the operation was freed; FENCELOCK_FORKED.
@@ -778,10 +779,9 @@ fencelock_code fencelock_op_cancel(fencelock_op *op);
 void fencelock_op_free(fencelock_op *op);
 
 /**
- * Returns the fencing token of a lease. It is strictly greater than every earlier token of its
+ * Returns the fencing token of a lease, which is strictly greater than every earlier token of its
  * lock. Pass it to your database, which must reject tokens lower than the highest it has seen. Do
- * that only with exclusive locks, because readers and holders of a semaphore exist at the same
- * time.
+ * that only with exclusive locks, because readers and holders of a semaphore run concurrently.
  *
  * @return 0 for an invalid lease; a token is never 0.
  */
@@ -816,8 +816,8 @@ const char *fencelock_lease_owner(const fencelock_lease *lease);
 int64_t fencelock_lease_remaining_ms(const fencelock_lease *lease);
 
 /**
- * Returns true if you hold the lock now. The result comes from the clock, without I/O. It is exact
- * even right after the process was stopped and continued.
+ * Returns true if you hold the lock now. The result comes from the clock, without I/O, and is
+ * correct even right after the process was stopped and continued.
  *
  * @return false also after a release, for an invalid lease, and for a lease of the parent in a
  * forked child.
@@ -855,9 +855,9 @@ fencelock_code fencelock_lease_check(const fencelock_lease *lease, fencelock_err
 fencelock_code fencelock_lease_renew(fencelock_lease *lease, fencelock_error **err);
 
 /**
- * Waits until the lease is lost or released, or until the timeout. A loss ends the wait at the
- * deadline of the lease at the latest, even if the server does not reply. The wait does not keep
- * the lease. If another thread frees the lease meanwhile, the wait ends as after a release.
+ * Waits until the lease is lost or released, or until the timeout. A loss ends the wait by the
+ * lease's deadline, even if the server does not reply. The wait does not keep the lease alive: if
+ * another thread frees the lease meanwhile, the wait ends as after a release.
  *
  * @param lease The lease.
  * @param timeout_ms Milliseconds, up to 10 years; -1 = no limit.
@@ -872,10 +872,10 @@ fencelock_code fencelock_lease_wait_lost(const fencelock_lease *lease,
                                          fencelock_error **err);
 
 /**
- * Returns a file descriptor that becomes readable when the lease is lost. Use it with poll(),
- * epoll and event loops. A release does not make it readable. Each call returns the same
- * descriptor. It is borrowed: do not read, write or close it. It is valid until the lease is
- * freed, even after a loss.
+ * Returns a file descriptor that becomes readable when the lease is lost, but not when it is
+ * released, for use with poll(), epoll and event loops. Each call returns the same borrowed
+ * descriptor, so do not read, write or close it. It is valid until the lease is freed, even after
+ * a loss.
  *
  * @param lease The lease.
  * @return The descriptor; -1 for an invalid lease and in a forked child, when the process is
@@ -885,18 +885,16 @@ fencelock_code fencelock_lease_wait_lost(const fencelock_lease *lease,
 int32_t fencelock_lease_lost_fd(const fencelock_lease *lease);
 
 /**
- * Releases the lock and hands it to the next waiter. From the call on,
- * fencelock_lease_is_held() returns false. You still have to free the lease. You may call this
- * function again. After a success, it does nothing. After an error, it asks the backend again and
- * returns the true result.
+ * Releases the lock and hands it to the next waiter. fencelock_lease_is_held() returns false as
+ * soon as you call it, but you still have to free the lease. A second call does nothing after a
+ * success; after an error, it retries and returns the true result.
  *
  * @param lease The lease.
  * @param[out] err See fencelock_error.
- * @return FENCELOCK_OK = the lock was yours to the end. FENCELOCK_LOST when the lease had ended
- * before; if this process knows that already, the call returns at once, without I/O.
- * FENCELOCK_UNAVAILABLE when an outage outlasts the lease, or lasts for 30 s; the release
- * then continues in the background until the deadline. FENCELOCK_FORKED,
- * FENCELOCK_INVALID_ARGUMENT.
+ * @return FENCELOCK_OK if the lock was yours to the end. FENCELOCK_LOST when the lease had already
+ * ended; if this process knows that, the call returns at once, without I/O. FENCELOCK_UNAVAILABLE
+ * when an outage outlasts the lease, or lasts for 30 s; the release then continues in the
+ * background until the deadline. FENCELOCK_FORKED, FENCELOCK_INVALID_ARGUMENT.
  */
 fencelock_code fencelock_release(fencelock_lease *lease, fencelock_error **err);
 
@@ -924,7 +922,7 @@ fencelock_code fencelock_lease_detach(fencelock_lease *lease,
  * @param detached The string from fencelock_lease_detach(), or from detach in another language.
  * @param[out] lease The lease, to be freed with fencelock_lease_free(); NULL on failure.
  * @param[out] err See fencelock_error.
- * @return FENCELOCK_OK = the lock is held. FENCELOCK_LOST when the lease was resumed before, or
+ * @return FENCELOCK_OK if the lock is held. FENCELOCK_LOST when the lease was already resumed or
  * has ended. FENCELOCK_INVALID_ARGUMENT when the string is damaged, or comes from another kind of
  * backend, prefix or collection. All other codes as in fencelock_acquire().
  */
@@ -956,8 +954,8 @@ fencelock_code fencelock_inspect(fencelock_client *client,
                                  fencelock_error **err);
 
 /**
- * Lists the locks in use that have this client's backend and prefix. It reads all keys, so use it
- * only in tools for people.
+ * Lists the locks in use that have this client's backend and prefix. This scans all keys, so use
+ * it only for administration.
  *
  * @param client The client.
  * @param[out] list To be freed with fencelock_info_list_free(); NULL on failure.
@@ -969,9 +967,9 @@ fencelock_code fencelock_list(fencelock_client *client,
                               fencelock_error **err);
 
 /**
- * Revokes all leases of a name, and hands the lock to the next waiter. A former holder
- * finds out at its next renewal at the latest. Until then, two programs may believe that they hold
- * the lock. Use this function only in emergencies.
+ * Revokes all leases of a name, and hands the lock to the next waiter. Use this function only in
+ * emergencies, because the former holder may not find out until its next renewal, and keeps
+ * working alongside the next holder until then.
  *
  * @param client The client.
  * @param name UTF-8: the name of a lock.
@@ -993,7 +991,7 @@ size_t fencelock_info_list_len(const fencelock_info_list *list);
  * Returns one lock of a list, as a separate object that outlives the list.
  *
  * @param list The list.
- * @param index From 0.
+ * @param index The zero-based index.
  * @return To be freed with fencelock_info_free(); NULL if the index is too high.
  */
 fencelock_info *fencelock_info_list_get(const fencelock_info_list *list, size_t index);
@@ -1061,7 +1059,7 @@ size_t fencelock_info_holders_len(const fencelock_info *info);
  * Returns the state of one lease.
  *
  * @param info The info.
- * @param index From 0, the oldest first. The next functions use the same index.
+ * @param index Zero-based, oldest first. The next functions use the same index.
  * @return FENCELOCK_STATE_FREE if there is no such lease.
  */
 fencelock_state fencelock_info_holder_state(const fencelock_info *info, size_t index);
@@ -1110,7 +1108,7 @@ uint32_t fencelock_info_holder_limit(const fencelock_info *info, size_t index);
 const char *fencelock_info_holder_metadata(const fencelock_info *info, size_t index);
 
 /**
- * Returns the trace in which one lease was acquired, in the format of the header traceparent.
+ * Returns the trace context in which one lease was acquired, as a traceparent header.
  *
  * @return UTF-8, valid until the info is freed; NULL if there is none or no such lease.
  */
@@ -1125,7 +1123,7 @@ size_t fencelock_info_queue_len(const fencelock_info *info);
  * Returns the owner id of a waiter, 32 hexadecimal digits.
  *
  * @param info The info.
- * @param index From 0, in the order of service.
+ * @param index The zero-based position in the queue.
  * @return Valid until the info is freed; NULL if there is no such waiter.
  */
 const char *fencelock_info_waiter_owner(const fencelock_info *info, size_t index);
@@ -1134,7 +1132,7 @@ const char *fencelock_info_waiter_owner(const fencelock_info *info, size_t index
  * Returns how long a waiter has been waiting.
  *
  * @param info The info.
- * @param index From 0, in the order of service.
+ * @param index The zero-based position in the queue.
  * @return Milliseconds; -1 if there is no such waiter.
  */
 int64_t fencelock_info_waiter_waiting_ms(const fencelock_info *info, size_t index);
@@ -1143,13 +1141,13 @@ int64_t fencelock_info_waiter_waiting_ms(const fencelock_info *info, size_t inde
  * Returns the metadata of a waiter.
  *
  * @param info The info.
- * @param index From 0, in the order of service.
+ * @param index The zero-based position in the queue.
  * @return UTF-8, valid until the info is freed; NULL if there is none or no such waiter.
  */
 const char *fencelock_info_waiter_metadata(const fencelock_info *info, size_t index);
 
 /**
- * Returns the trace in which a waiter waits, in the format of the header traceparent.
+ * Returns the trace context of a waiter, as a traceparent header.
  *
  * @return UTF-8, valid until the info is freed; NULL if there is none or no such waiter.
  */
@@ -1178,8 +1176,8 @@ fencelock_code fencelock_stats(fencelock_client *client,
                                fencelock_error **err);
 
 /**
- * Returns the deployment's guarantees: do locks survive a restart, a full memory, a failover? The
- * function asks the servers, and some of them don't reveal everything.
+ * Returns the deployment's guarantees, such as whether locks survive a restart, memory pressure or
+ * a failover. The function queries the servers, some of which don't reveal all their settings.
  *
  * The JSON is an array of objects with subject, safety ("safe", "unknown" or "risk"), text and
  * remedy.
@@ -1210,7 +1208,7 @@ void fencelock_json_free(fencelock_json *json);
  * Without a function, they are dropped. All clients of the process share one function. A later
  * call replaces it, but the earlier function may still be running when that call returns.
  *
- * @param callback The function; NULL = none.
+ * @param callback The function; NULL for none.
  * @param user_data Passed to the function unchanged. It must stay valid until the process ends.
  */
 void fencelock_set_log(fencelock_log_callback callback, void *user_data);

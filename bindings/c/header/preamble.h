@@ -23,14 +23,15 @@
  *
  * These rules hold for every function:
  *
- * Objects. All types are opaque. You free each object with the function of its type. Free functions
- * accept NULL. You may free objects in any order, from any thread and while other threads are using
- * them: a call in progress runs to its end. A freed object, or an object of another type, never
- * causes a crash. The call fails with FENCELOCK_INVALID_ARGUMENT, or returns its value for "none".
- * Pointers to objects are not addresses. Never dereference them.
+ * Objects. All types are opaque, and each has its own free function, which accepts NULL. You may
+ * free objects in any order, from any thread and while other threads are using them: a call in
+ * progress runs to its end. A freed object, or an object of another type, never causes a crash: the
+ * call fails with FENCELOCK_INVALID_ARGUMENT, or returns its value for "none". Pointers to objects
+ * are not addresses, so never dereference them.
  *
- * Threads. You may call every function from any thread at any time, also from the callbacks of this
- * library, but not from a signal handler. No function keeps a lock that belongs to your program.
+ * Threads. You may call every function from any thread at any time, including from the callbacks of
+ * this library, but not from a signal handler. No function keeps a lock that belongs to your
+ * program.
  *
  * Strings. All strings are UTF-8 and end with NUL. The library copies the strings that you pass. A
  * returned string belongs to its object, and is valid until you free that object.
@@ -38,18 +39,18 @@
  * Times. All times are in milliseconds, and their names end in _ms.
  *
  * Errors. A function that can fail returns a fencelock_code. If you pass `err`, the function always
- * sets *err. After a failure, *err is a new error, and you free it. After a success, *err is NULL.
- * A failure also sets the other results to NULL, false or 0. A panic inside the library never
- * reaches your code: it becomes FENCELOCK_INTERNAL.
+ * sets *err, to NULL after a success, or else to a new error that you must free. A failure also
+ * sets the other results to NULL, false or 0. A panic inside the library never reaches your code:
+ * it becomes FENCELOCK_INTERNAL.
  *
  * Fork. A forked child can't use the objects of its parent. It holds no locks, and freeing the
  * objects has no effect. Every other call fails with FENCELOCK_FORKED. Connect a new client in the
  * child. For ZooKeeper, this is impossible if the parent has ever had a ZooKeeper client.
  *
  * Exit. When the process ends normally, exit() releases all leases and ends all waits within 500
- * ms. On Linux, it does so after all exit functions and destructors of C++, which can therefore
- * still use locks. Elsewhere, those that you registered before the first connect run after the
- * release. On every system, such a function can rely on the library to start no more callbacks,
- * although a slow one may still be running. The library starts its threads with the first client,
- * and is never unloaded.
+ * ms. On Linux, it does so after all exit functions and C++ destructors, which can therefore still
+ * use locks. Elsewhere, those that you registered before the first connect run after the release.
+ * On every system, such a function can rely on the library to start no more callbacks, although a
+ * slow one may still be running. The library starts its threads with the first client, and is never
+ * unloaded.
  */

@@ -23,7 +23,7 @@ impl Opaque for fencelock_client {
     type Value = OpenClient;
 }
 
-/// Connects to a backend. It makes one handshake, and fails fast.
+/// Connects to a backend. It performs one handshake, so that a wrong setting fails fast.
 ///
 /// @param url UTF-8: "redis://host/", "mongodb://...", "zookeeper://...", "file:///dir" (the
 /// processes of one machine), "memory:" (this process only) and their variants; NULL = the URL in
@@ -42,7 +42,7 @@ pub unsafe extern "C" fn fencelock_connect(
     unsafe { fencelock_connect_with(url, ptr::null(), client, err) }
 }
 
-/// Connects like fencelock_connect(), with options. They take precedence over options in the URL.
+/// Connects like fencelock_connect(), with options that take precedence over those in the URL.
 ///
 /// @param url As in fencelock_connect().
 /// @param options NULL = the defaults. You still own them.
@@ -69,8 +69,8 @@ pub unsafe extern "C" fn fencelock_connect_with(
     })
 }
 
-/// Ends all waits and new requests of the client with FENCELOCK_CLOSED, and closes its connections
-/// once its last lease has ended. You still have to free the client. You may close it twice.
+/// Ends all waits and rejects new requests with FENCELOCK_CLOSED. The connections close after the
+/// last lease has ended. Closing again is harmless, and you still have to free the client.
 ///
 /// Held leases work as before, so running work keeps its lock. The call logs one warning that names
 /// such locks, but doesn't wait for them, so it returns within 500 ms.
@@ -91,8 +91,8 @@ pub unsafe extern "C" fn fencelock_client_close(
 /// Closes the client like fencelock_client_close(), and releases all its leases, even if their work
 /// is still running. It also works after fencelock_client_close(), and returns within 500 ms.
 ///
-/// The holders see their leases as lost, but another holder can enter before they stop. So use it
-/// where no work can be left, such as at the end of a test.
+/// The holders see their leases as lost, but another holder can enter before they stop, so use it
+/// only where no work can be left, such as at the end of a test.
 ///
 /// @param client Any client, also while other threads are using it.
 /// @param[out] err See fencelock_error.

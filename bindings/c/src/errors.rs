@@ -22,16 +22,15 @@ pub type fencelock_code = i32;
 pub const FENCELOCK_OK: i32 = 0;
 /// The wait for the lock timed out.
 pub const FENCELOCK_TIMEOUT: i32 = 1;
-/// The lease passed its deadline, or the backend says that the lock is no longer yours. This is
-/// final.
+/// The lease is lost for good, because its deadline has passed or the backend has dropped it.
 pub const FENCELOCK_LOST: i32 = 2;
 /// The call was cancelled.
 pub const FENCELOCK_CANCELLED: i32 = 3;
 /// The client has been closed, or the process is exiting.
 pub const FENCELOCK_CLOSED: i32 = 4;
-/// The object belongs to the process that this one was forked from.
+/// The object belongs to the parent of this forked process.
 pub const FENCELOCK_FORKED: i32 = 5;
-/// An argument, option, URL or object is not allowed. The message says which values are allowed.
+/// An argument, option, URL or object is invalid. The message lists the allowed values.
 pub const FENCELOCK_INVALID_ARGUMENT: i32 = 6;
 /// This version can't use the server, the URL scheme or the stored layout.
 pub const FENCELOCK_UNSUPPORTED: i32 = 7;
@@ -39,11 +38,11 @@ pub const FENCELOCK_UNSUPPORTED: i32 = 7;
 pub const FENCELOCK_UNAVAILABLE: i32 = 8;
 /// The backend rejected the credentials, or they lack a permission that the lock needs.
 pub const FENCELOCK_AUTH_FAILED: i32 = 9;
-/// The backend has other data under the lock's name. fencelock left it untouched.
+/// The lock's key contains other data, which fencelock has left untouched.
 pub const FENCELOCK_CONFLICT: i32 = 10;
 /// A bug in this library.
 pub const FENCELOCK_INTERNAL: i32 = 11;
-/// The work of a fenced transaction has left the fence. No function of this version returns it.
+/// The work of a fenced transaction ran outside the fence. No function of this version returns it.
 pub const FENCELOCK_UNFENCED: i32 = 12;
 
 // Checks that the constants above match the table that all languages share.
@@ -122,7 +121,7 @@ pub extern "C" fn fencelock_error_code(err: *const fencelock_error) -> fencelock
     value_or(FENCELOCK_INVALID_ARGUMENT, || Ok(pointer::get(err)?.code))
 }
 
-/// Returns one line that names the lock, the failure and the remedy. It never contains passwords.
+/// Returns one line that names the lock, the failure and the fix. It never contains passwords.
 ///
 /// @param err Any error.
 /// @return UTF-8, valid until the error is freed; "" for NULL or a freed error.

@@ -22,16 +22,15 @@ pub type fencelock_state = i32;
 
 /// The lock is free.
 pub const FENCELOCK_STATE_FREE: i32 = 0;
-/// A lease of fencelock holds the lock, in any language.
+/// A fencelock client, in any language, holds the lock.
 pub const FENCELOCK_STATE_HELD: i32 = 1;
 /// Another kind of client holds the lock.
 pub const FENCELOCK_STATE_FOREIGN: i32 = 2;
-/// The last lease was released, but the name stays taken until its min_hold is over.
+/// The last lease was released, but the lock stays taken until its min_hold has elapsed.
 pub const FENCELOCK_STATE_COOLDOWN: i32 = 3;
 
-/// A snapshot of one lock, as the backend knew it at one instant. It never changes. Show it to
-/// people and tools, but never base a decision on it. Freed by the caller with
-/// fencelock_info_free().
+/// An immutable snapshot of a lock's state in the backend. Use it for diagnostics, and never base a
+/// decision on it. Freed by the caller with fencelock_info_free().
 pub struct fencelock_info {
     _private: (),
 }
@@ -113,8 +112,8 @@ pub unsafe extern "C" fn fencelock_inspect(
     })
 }
 
-/// Lists the locks in use that have this client's backend and prefix. It reads all keys, so use it
-/// only in tools for people.
+/// Lists the locks in use that have this client's backend and prefix. This scans all keys, so use
+/// it only for administration.
 ///
 /// @param client The client.
 /// @param[out] list To be freed with fencelock_info_list_free(); NULL on failure.
@@ -136,9 +135,9 @@ pub unsafe extern "C" fn fencelock_list(
     })
 }
 
-/// Revokes all leases of a name, and hands the lock to the next waiter. A former holder
-/// finds out at its next renewal at the latest. Until then, two programs may believe that they hold
-/// the lock. Use this function only in emergencies.
+/// Revokes all leases of a name, and hands the lock to the next waiter. Use this function only in
+/// emergencies, because the former holder may not find out until its next renewal, and keeps
+/// working alongside the next holder until then.
 ///
 /// @param client The client.
 /// @param name UTF-8: the name of a lock.
@@ -171,7 +170,7 @@ pub extern "C" fn fencelock_info_list_len(list: *const fencelock_info_list) -> u
 /// Returns one lock of a list, as a separate object that outlives the list.
 ///
 /// @param list The list.
-/// @param index From 0.
+/// @param index The zero-based index.
 /// @return To be freed with fencelock_info_free(); NULL if the index is too high.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_list_get(
@@ -265,7 +264,7 @@ pub extern "C" fn fencelock_info_holders_len(info: *const fencelock_info) -> usi
 /// Returns the state of one lease.
 ///
 /// @param info The info.
-/// @param index From 0, the oldest first. The next functions use the same index.
+/// @param index Zero-based, oldest first. The next functions use the same index.
 /// @return FENCELOCK_STATE_FREE if there is no such lease.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_holder_state(
@@ -333,7 +332,7 @@ pub extern "C" fn fencelock_info_holder_metadata(
     string_field(info, |lock| lock.holders.get(index)?.metadata.as_deref())
 }
 
-/// Returns the trace in which one lease was acquired, in the format of the header traceparent.
+/// Returns the trace context in which one lease was acquired, as a traceparent header.
 ///
 /// @return UTF-8, valid until the info is freed; NULL if there is none or no such lease.
 #[unsafe(no_mangle)]
@@ -353,7 +352,7 @@ pub extern "C" fn fencelock_info_queue_len(info: *const fencelock_info) -> usize
 /// Returns the owner id of a waiter, 32 hexadecimal digits.
 ///
 /// @param info The info.
-/// @param index From 0, in the order of service.
+/// @param index The zero-based position in the queue.
 /// @return Valid until the info is freed; NULL if there is no such waiter.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_waiter_owner(
@@ -366,7 +365,7 @@ pub extern "C" fn fencelock_info_waiter_owner(
 /// Returns how long a waiter has been waiting.
 ///
 /// @param info The info.
-/// @param index From 0, in the order of service.
+/// @param index The zero-based position in the queue.
 /// @return Milliseconds; -1 if there is no such waiter.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_waiter_waiting_ms(
@@ -379,7 +378,7 @@ pub extern "C" fn fencelock_info_waiter_waiting_ms(
 /// Returns the metadata of a waiter.
 ///
 /// @param info The info.
-/// @param index From 0, in the order of service.
+/// @param index The zero-based position in the queue.
 /// @return UTF-8, valid until the info is freed; NULL if there is none or no such waiter.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_waiter_metadata(
@@ -389,7 +388,7 @@ pub extern "C" fn fencelock_info_waiter_metadata(
     string_field(info, |lock| lock.queue.get(index)?.metadata.as_deref())
 }
 
-/// Returns the trace in which a waiter waits, in the format of the header traceparent.
+/// Returns the trace context of a waiter, as a traceparent header.
 ///
 /// @return UTF-8, valid until the info is freed; NULL if there is none or no such waiter.
 #[unsafe(no_mangle)]

@@ -54,8 +54,8 @@ pub unsafe extern "C" fn fencelock_stats(
     })
 }
 
-/// Returns the deployment's guarantees: do locks survive a restart, a full memory, a failover? The
-/// function asks the servers, and some of them don't reveal everything.
+/// Returns the deployment's guarantees, such as whether locks survive a restart, memory pressure or
+/// a failover. The function queries the servers, some of which don't reveal all their settings.
 ///
 /// The JSON is an array of objects with subject, safety ("safe", "unknown" or "risk"), text and
 /// remedy.

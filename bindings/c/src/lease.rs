@@ -52,10 +52,9 @@ impl Lease {
     }
 }
 
-/// Returns the fencing token of a lease. It is strictly greater than every earlier token of its
+/// Returns the fencing token of a lease, which is strictly greater than every earlier token of its
 /// lock. Pass it to your database, which must reject tokens lower than the highest it has seen. Do
-/// that only with exclusive locks, because readers and holders of a semaphore exist at the same
-/// time.
+/// that only with exclusive locks, because readers and holders of a semaphore run concurrently.
 ///
 /// @return 0 for an invalid lease; a token is never 0.
 #[unsafe(no_mangle)]
@@ -111,8 +110,8 @@ pub extern "C" fn fencelock_lease_remaining_ms(lease: *const fencelock_lease) ->
     value_or(0, || Ok(duration::to_millis(pointer::get(lease)?.lease.remaining())))
 }
 
-/// Returns true if you hold the lock now. The result comes from the clock, without I/O. It is exact
-/// even right after the process was stopped and continued.
+/// Returns true if you hold the lock now. The result comes from the clock, without I/O, and is
+/// correct even right after the process was stopped and continued.
 ///
 /// @return false also after a release, for an invalid lease, and for a lease of the parent in a
 /// forked child.
@@ -167,9 +166,9 @@ pub unsafe extern "C" fn fencelock_lease_renew(
     })
 }
 
-/// Waits until the lease is lost or released, or until the timeout. A loss ends the wait at the
-/// deadline of the lease at the latest, even if the server does not reply. The wait does not keep
-/// the lease. If another thread frees the lease meanwhile, the wait ends as after a release.
+/// Waits until the lease is lost or released, or until the timeout. A loss ends the wait by the
+/// lease's deadline, even if the server does not reply. The wait does not keep the lease alive: if
+/// another thread frees the lease meanwhile, the wait ends as after a release.
 ///
 /// @param lease The lease.
 /// @param timeout_ms Milliseconds, up to 10 years; -1 = no limit.
@@ -195,10 +194,10 @@ pub unsafe extern "C" fn fencelock_lease_wait_lost(
     })
 }
 
-/// Returns a file descriptor that becomes readable when the lease is lost. Use it with poll(),
-/// epoll and event loops. A release does not make it readable. Each call returns the same
-/// descriptor. It is borrowed: do not read, write or close it. It is valid until the lease is
-/// freed, even after a loss.
+/// Returns a file descriptor that becomes readable when the lease is lost, but not when it is
+/// released, for use with poll(), epoll and event loops. Each call returns the same borrowed
+/// descriptor, so do not read, write or close it. It is valid until the lease is freed, even after
+/// a loss.
 ///
 /// @param lease The lease.
 /// @return The descriptor; -1 for an invalid lease and in a forked child, when the process is
@@ -214,18 +213,16 @@ pub extern "C" fn fencelock_lease_lost_fd(lease: *const fencelock_lease) -> i32 
     })
 }
 
-/// Releases the lock and hands it to the next waiter. From the call on,
-/// fencelock_lease_is_held() returns false. You still have to free the lease. You may call this
-/// function again. After a success, it does nothing. After an error, it asks the backend again and
-/// returns the true result.
+/// Releases the lock and hands it to the next waiter. fencelock_lease_is_held() returns false as
+/// soon as you call it, but you still have to free the lease. A second call does nothing after a
+/// success; after an error, it retries and returns the true result.
 ///
 /// @param lease The lease.
 /// @param[out] err See fencelock_error.
-/// @return FENCELOCK_OK = the lock was yours to the end. FENCELOCK_LOST when the lease had ended
-/// before; if this process knows that already, the call returns at once, without I/O.
-/// FENCELOCK_UNAVAILABLE when an outage outlasts the lease, or lasts for 30 s; the release
-/// then continues in the background until the deadline. FENCELOCK_FORKED,
-/// FENCELOCK_INVALID_ARGUMENT.
+/// @return FENCELOCK_OK if the lock was yours to the end. FENCELOCK_LOST when the lease had already
+/// ended; if this process knows that, the call returns at once, without I/O. FENCELOCK_UNAVAILABLE
+/// when an outage outlasts the lease, or lasts for 30 s; the release then continues in the
+/// background until the deadline. FENCELOCK_FORKED, FENCELOCK_INVALID_ARGUMENT.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fencelock_release(
     lease: *mut fencelock_lease,
@@ -273,7 +270,7 @@ pub unsafe extern "C" fn fencelock_lease_detach(
 /// @param detached The string from fencelock_lease_detach(), or from detach in another language.
 /// @param[out] lease The lease, to be freed with fencelock_lease_free(); NULL on failure.
 /// @param[out] err See fencelock_error.
-/// @return FENCELOCK_OK = the lock is held. FENCELOCK_LOST when the lease was resumed before, or
+/// @return FENCELOCK_OK if the lock is held. FENCELOCK_LOST when the lease was already resumed or
 /// has ended. FENCELOCK_INVALID_ARGUMENT when the string is damaged, or comes from another kind of
 /// backend, prefix or collection. All other codes as in fencelock_acquire().
 #[unsafe(no_mangle)]

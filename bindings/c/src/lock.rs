@@ -17,7 +17,7 @@ use crate::options::{self, fencelock_lock_options};
 use crate::pointer::{self, Opaque, OutPtr};
 use crate::text::{self, StrArg};
 
-/// A name plus options. Creating a lock object does not acquire anything. All threads may share it,
+/// A distributed lock. Creating a lock object does not acquire anything. All threads may share it,
 /// and each acquire is a separate waiter. Created by fencelock_lock_new(), freed by the caller with
 /// fencelock_lock_free().
 pub struct fencelock_lock {
@@ -128,21 +128,22 @@ pub(crate) fn call_timeout(millis: i64) -> Result<CallTimeout> {
     Ok(timeout_from_ms(millis)?.map_or(CallTimeout::Forever, CallTimeout::After))
 }
 
-/// Waits for the lock. Blocks the calling thread. Signals are handled meanwhile and do not end the
-/// wait. To end it from another thread, use fencelock_acquire_async() or fencelock_client_close().
+/// Blocks the calling thread until it gets the lock. Signals are handled meanwhile, but do not end
+/// the wait. To end it from another thread, use fencelock_acquire_async() or
+/// fencelock_client_close().
 ///
 /// @param lock The lock.
-/// @param timeout_ms Milliseconds, up to 10 years; -1 = forever; 0 = one attempt, which can succeed
-/// but neither queues nor overtakes a waiter; FENCELOCK_DEFAULT_TIMEOUT = the lock's own. The first
-/// attempt always gets its reply, within the request timeout. Apart from that, the call returns by
-/// the timeout + 50 ms. Without a timeout, it tolerates an outage of 30 s.
+/// @param timeout_ms Milliseconds, up to 10 years; -1 to wait forever, or FENCELOCK_DEFAULT_TIMEOUT
+/// for the lock's own. 0 makes one attempt, which neither queues nor overtakes a waiter. The call
+/// returns within 50 ms of the timeout, except that the first attempt waits up to the request
+/// timeout for its reply.
 /// @param[out] lease The lease, to be freed with fencelock_lease_free(), which also releases it;
 /// NULL on failure.
 /// @param[out] err See fencelock_error.
-/// @return FENCELOCK_OK = the lock is held. FENCELOCK_TIMEOUT = not acquired.
-/// FENCELOCK_UNAVAILABLE: the backend never replied within the connect timeout or, once queued,
-/// for 30 s. FENCELOCK_AUTH_FAILED, FENCELOCK_CONFLICT, FENCELOCK_UNSUPPORTED as the backend says.
-/// FENCELOCK_CLOSED, FENCELOCK_FORKED, FENCELOCK_INVALID_ARGUMENT.
+/// @return FENCELOCK_OK if the lock is held. FENCELOCK_TIMEOUT if it was not acquired in time.
+/// FENCELOCK_UNAVAILABLE if an outage lasts until the timeout, or for 30 s without one.
+/// FENCELOCK_AUTH_FAILED, FENCELOCK_CONFLICT or FENCELOCK_UNSUPPORTED if the backend rejects the
+/// request. FENCELOCK_CLOSED, FENCELOCK_FORKED, FENCELOCK_INVALID_ARGUMENT.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fencelock_acquire(
     lock: *mut fencelock_lock,
@@ -164,15 +165,15 @@ pub unsafe extern "C" fn fencelock_acquire(
     })
 }
 
-/// Acquires the lock if it is free and has no waiters. Never queues.
-/// The server gets the request timeout for its reply.
+/// Acquires the lock if it is free and has no waiters. It never queues, and waits up to the request
+/// timeout for the server's reply.
 ///
 /// @param lock The lock.
 /// @param[out] lease As in fencelock_acquire(); NULL on failure.
 /// @param[out] err See fencelock_error.
-/// @return FENCELOCK_OK = the lock is held. FENCELOCK_TIMEOUT = not acquired. This is a failure, so
-/// that a caller that only checks for FENCELOCK_OK never works without the lock. All other codes as
-/// in fencelock_acquire().
+/// @return FENCELOCK_OK if the lock is held. FENCELOCK_TIMEOUT if it is taken, which counts as a
+/// failure so that a caller that only checks for FENCELOCK_OK never works without the lock. All
+/// other codes as in fencelock_acquire().
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fencelock_try_acquire(
     lock: *mut fencelock_lock,

@@ -14,8 +14,8 @@ pub const FENCELOCK_LOG_WARNING: i32 = 1;
 /// A bug in this library.
 pub const FENCELOCK_LOG_ERROR: i32 = 2;
 
-/// Receives one line of the log. It runs on a thread of the library that does nothing else. It may
-/// block and may call the library. It must neither throw nor longjmp out.
+/// Receives one line of the log, on a dedicated thread of the library. It may block and call the
+/// library, but must neither throw nor longjmp out.
 ///
 /// @param level FENCELOCK_LOG_WARNING or FENCELOCK_LOG_ERROR.
 /// @param message One line of UTF-8 without a line break, valid during the call.
@@ -37,7 +37,7 @@ static LOG_TARGET: AtomicPtr<LogTarget> = AtomicPtr::new(ptr::null_mut());
 /// Without a function, they are dropped. All clients of the process share one function. A later
 /// call replaces it, but the earlier function may still be running when that call returns.
 ///
-/// @param callback The function; NULL = none.
+/// @param callback The function; NULL for none.
 /// @param user_data Passed to the function unchanged. It must stay valid until the process ends.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_set_log(callback: fencelock_log_callback, user_data: *mut c_void) {

@@ -32,8 +32,8 @@ impl HandleTarget for AsyncAcquire {
 }
 
 /// Receives the result of fencelock_acquire_async(). It runs exactly once, on a thread of the
-/// library, with all signals of the host blocked. It may run before fencelock_acquire_async() has
-/// returned. It may call the library. It may block, and other callbacks continue meanwhile. It must
+/// library, with all signals of the host blocked, and possibly before fencelock_acquire_async() has
+/// returned. It may call the library, and may block without delaying other callbacks, but must
 /// neither throw nor longjmp out.
 ///
 /// @param code FENCELOCK_OK, or an error code as from fencelock_acquire(); FENCELOCK_CANCELLED
@@ -89,8 +89,8 @@ impl Callback {
 /// @param[out] op The operation, to be freed with fencelock_op_free(); NULL on failure. You may
 /// pass NULL if you will not cancel.
 /// @param[out] err See fencelock_error.
-/// @return FENCELOCK_OK = started. FENCELOCK_INVALID_ARGUMENT, FENCELOCK_FORKED; FENCELOCK_CLOSED
-/// when the process is exiting.
+/// @return FENCELOCK_OK if the wait has started. FENCELOCK_INVALID_ARGUMENT, FENCELOCK_FORKED;
+/// FENCELOCK_CLOSED when the process is exiting.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fencelock_acquire_async(
     lock: *mut fencelock_lock,
@@ -128,9 +128,9 @@ pub unsafe extern "C" fn fencelock_acquire_async(
     })
 }
 
-/// Cancels an acquire in the background. The waiter withdraws from the queue. The
-/// callback still runs, with FENCELOCK_CANCELLED or with a lease that was acquired just before, so
-/// check the code. Never blocks. A second call, or a call after the end, has no effect.
+/// Cancels an acquire in the background, so that the waiter leaves the queue. The callback still
+/// runs, with FENCELOCK_CANCELLED or with a lease that was acquired just before, so check the code.
+/// Never blocks. A second call, or a call after the end, has no effect.
 ///
 /// @param op The operation.
 /// @return FENCELOCK_OK; FENCELOCK_INVALID_ARGUMENT if the operation was freed; FENCELOCK_FORKED.

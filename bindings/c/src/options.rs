@@ -15,11 +15,12 @@ use crate::call::{free, timeout_from_ms, value_or};
 use crate::pointer::{self, Opaque};
 use crate::text::{StrArg, invalid_argument};
 
-/// Options of a client. An option that you don't set comes from the URL, or has its default. Made
-/// by fencelock_client_options_new(), freed by the caller with fencelock_client_options_free(). You
-/// may use them for several calls, and free them as soon as a call has returned.
+/// Options of a client. An option that you don't set comes from the URL, or has its default.
+/// Created by fencelock_client_options_new(), freed by the caller with
+/// fencelock_client_options_free(). You may use them for several calls, and free them as soon as a
+/// call has returned.
 ///
-/// A setter cannot fail: fencelock_connect_with() reports the first value that is not allowed.
+/// A setter cannot fail: fencelock_connect_with() reports the first invalid value.
 pub struct fencelock_client_options {
     _private: (),
 }
@@ -28,7 +29,7 @@ pub struct fencelock_client_options {
 /// fencelock_lock_options_new(), freed by the caller with fencelock_lock_options_free(). You may
 /// use them for several calls, and free them as soon as a call has returned.
 ///
-/// A setter cannot fail: fencelock_lock_new() reports the first value that is not allowed.
+/// A setter cannot fail: fencelock_lock_new() reports the first invalid value.
 pub struct fencelock_lock_options {
     _private: (),
 }
@@ -110,7 +111,7 @@ pub extern "C" fn fencelock_client_options_free(options: *mut fencelock_client_o
     free(options);
 }
 
-/// Sets the timeout of the first connection, and for an acquire that never gets a reply.
+/// Sets the timeout for the first connection, and for an acquire that never gets a reply.
 ///
 /// @param connect_timeout_ms Milliseconds; default 5000, allowed 1 to 3600000.
 #[unsafe(no_mangle)]
@@ -128,7 +129,8 @@ pub extern "C" fn fencelock_client_options_set_connect_timeout_ms(
     });
 }
 
-/// Sets the timeout of one request, and so of a try. Calls with more time repeat their request.
+/// Sets the timeout of one request, and thus of fencelock_try_acquire(). Calls with more time retry
+/// the request.
 ///
 /// @param request_timeout_ms Milliseconds; default 2000 (MongoDB: 10000), allowed 1 to 3600000.
 #[unsafe(no_mangle)]
@@ -146,8 +148,8 @@ pub extern "C" fn fencelock_client_options_set_request_timeout_ms(
     });
 }
 
-/// Makes fencelock_connect_with() return at once, so that the first request connects. Use this for
-/// a program that may start before its server.
+/// Makes fencelock_connect_with() return at once and connect on the first request, so that a
+/// program can start before its server.
 ///
 /// @param lazy Default false.
 #[unsafe(no_mangle)]
@@ -158,7 +160,7 @@ pub extern "C" fn fencelock_client_options_set_lazy(
     set(options, |o: ClientOptions| Ok(o.lazy(lazy)));
 }
 
-/// Sets how many replicas must acknowledge a grant or a renewal before it counts (Redis).
+/// Sets how many replicas must acknowledge an acquire or a renewal before it counts (Redis).
 ///
 /// @param replicas Default 0, allowed up to 100.
 #[unsafe(no_mangle)]
@@ -169,7 +171,7 @@ pub extern "C" fn fencelock_client_options_set_replicas(
     set(options, |o: ClientOptions| Ok(o.replicas(replicas)));
 }
 
-/// Makes each grant wait for one replica if the primary has any online (Redis), as
+/// Makes each acquire wait for one replica if the primary has any online (Redis), as
 /// `fl.replicas=auto` does in a URL. Renewals and releases never wait.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_client_options_set_replicas_auto(
@@ -178,8 +180,8 @@ pub extern "C" fn fencelock_client_options_set_replicas_auto(
     set(options, |o: ClientOptions| Ok(o.replicas(Replicas::Auto)));
 }
 
-/// Sets the longest ttl that a lock may have (Redis quorum). A restarted or emptied
-/// server gives no votes for this time. All clients of the servers need the same value.
+/// Sets the longest ttl that a lock may have (Redis quorum). A restarted or flushed server doesn't
+/// vote for this long, so all clients of the servers need the same value.
 ///
 /// @param longest_ttl_ms Milliseconds; default 30000, allowed 3000 to 86400000.
 #[unsafe(no_mangle)]
@@ -233,7 +235,7 @@ pub unsafe extern "C" fn fencelock_client_options_set_root(
     set(options, |o: ClientOptions| Ok(o.root(root.required("root")?)));
 }
 
-/// Sets the naming scheme for the nodes of waiters (ZooKeeper). It decides which other libraries
+/// Sets the naming scheme for the nodes of waiters (ZooKeeper), which decides which other libraries
 /// the lock excludes.
 ///
 /// @param node_layout "curator" (the default), "kazoo", "curator-rw", "kazoo-rw" or "plain".
@@ -275,8 +277,8 @@ pub unsafe extern "C" fn fencelock_client_options_set_password(
     set(options, |o: ClientOptions| Ok(o.password(password.required("password")?)));
 }
 
-/// Sets a file with the password, which replaces a password in the URL. Each new connection reads
-/// it again, like the TLS files.
+/// Sets a file with the password, which replaces a password in the URL. The file is reread for each
+/// new connection, like the TLS files.
 ///
 /// @param file UTF-8, copied: the path.
 #[unsafe(no_mangle)]
@@ -289,8 +291,8 @@ pub unsafe extern "C" fn fencelock_client_options_set_password_file(
     set(options, |o: ClientOptions| Ok(o.password_file(file.required("password_file")?)));
 }
 
-/// Sets a PEM file with the authorities that may have signed the server's certificate. They replace
-/// the authorities of the system (Redis and ZooKeeper with TLS).
+/// Sets a PEM file with the CA certificates that verify the server, in place of the system's (Redis
+/// and ZooKeeper with TLS).
 ///
 /// @param file UTF-8, copied: the path.
 #[unsafe(no_mangle)]
@@ -303,7 +305,7 @@ pub unsafe extern "C" fn fencelock_client_options_set_tls_ca(
     set(options, |o: ClientOptions| Ok(o.tls_ca(file.required("tls_ca")?)));
 }
 
-/// Sets the PEM files with the client's certificate and its private key (Redis and ZooKeeper with
+/// Sets the PEM files with the client certificate and its private key (Redis and ZooKeeper with
 /// TLS).
 ///
 /// @param cert UTF-8, copied: the path of the certificate, with its intermediate certificates.
@@ -369,8 +371,8 @@ pub extern "C" fn fencelock_lock_options_set_timeout_ms(
     set(options, |o: LockOptions| Ok(o.timeout(timeout_from_ms(timeout_ms)?)));
 }
 
-/// Sets how long the backend keeps a lease without renewal. After a crash of the holder, waiters
-/// wait this long.
+/// Sets how long the backend keeps a lease without renewal, and thus how long waiters wait if the
+/// holder crashes.
 ///
 /// @param ttl_ms Milliseconds; default 30000, allowed 100 to 86400000 (24 h).
 #[unsafe(no_mangle)]
@@ -383,7 +385,7 @@ pub extern "C" fn fencelock_lock_options_set_ttl_ms(
     });
 }
 
-/// Sets the automatic renewal of leases. Without it, a lease ends when its ttl is over, unless
+/// Turns automatic renewal on or off. Without it, a lease ends when its ttl expires, unless
 /// fencelock_lease_renew() extends it to a full ttl again.
 ///
 /// @param renew Default true.
@@ -395,8 +397,8 @@ pub extern "C" fn fencelock_lock_options_set_renew(
     set(options, |o: LockOptions| Ok(o.renew(renew)));
 }
 
-/// Sets the longest time that a lease may be held, even with renewals. It guards against a holder
-/// that hangs. After this time, the lease is lost.
+/// Sets the longest time that a lease may be held. After that time the lease is lost, even if it is
+/// renewed, so that a hung holder can't keep the lock.
 ///
 /// @param max_hold_ms Milliseconds, at least 100, whatever the ttl is; -1 = no limit, the default.
 #[unsafe(no_mangle)]
@@ -414,9 +416,9 @@ pub extern "C" fn fencelock_lock_options_set_max_hold_ms(
     });
 }
 
-/// Sets the shortest time that the name stays taken, counted from the acquire. An earlier release
-/// still returns at once. So a job that all your machines start at the same time runs once, even if
-/// it is short.
+/// Sets the shortest time that the lock stays taken, counted from the acquire, so that a short job
+/// that all your machines start at the same time runs only once. An earlier release still returns
+/// at once.
 ///
 /// @param min_hold_ms Milliseconds; default 0, allowed up to 86400000 (24 h).
 #[unsafe(no_mangle)]
@@ -441,8 +443,7 @@ pub extern "C" fn fencelock_lock_options_set_limit(
     set(options, |o: LockOptions| Ok(o.limit(limit)));
 }
 
-/// Makes the lock a reader: any number of readers share a name, and an exclusive lock excludes
-/// them.
+/// Makes the lock a reader, which shares it with other readers but not with an exclusive holder.
 ///
 /// @param shared Default false.
 #[unsafe(no_mangle)]
