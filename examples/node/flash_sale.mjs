@@ -33,7 +33,7 @@ async function sellUntilSoldOut() {
   return sold
 }
 
-// The command `fencelock fence postgresql` prints the first table, which `lock.transaction` needs.
+// `fencelock fence postgresql` prints the first table, which `lock.transaction` needs.
 await pool.query(`
   CREATE SCHEMA ${schema};
   CREATE TABLE fencelock_fence (

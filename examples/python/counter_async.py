@@ -1,4 +1,4 @@
-"""Does the same as counter.py with asyncio, so that the wait for the lock blocks no thread."""
+"""Works like counter.py, but with asyncio, so that the wait for the lock blocks no thread."""
 
 import asyncio
 from pathlib import Path

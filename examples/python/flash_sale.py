@@ -12,7 +12,7 @@ import fencelock
 STOCK = 100
 WORKERS = 8
 
-# The command `fencelock fence sqlite` prints the first table, which `lock.transaction` needs.
+# `fencelock fence sqlite` prints the first table, which `lock.transaction` needs.
 SCHEMA = f"""
 CREATE TABLE fencelock_fence (
   name text PRIMARY KEY,

@@ -9,7 +9,7 @@ import java.nio.file.Paths;
 import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
 
-/** Does the same as Counter with futures, so that the wait for the lock blocks no thread. */
+/** Works like Counter, but with futures, so that the wait for the lock blocks no thread. */
 public class AsyncCounter {
     private static final Path COUNTER = Paths.get("counter.txt");
 

@@ -28,7 +28,8 @@ public final class GroupCommit<O, R> {
     }
 
     /**
-     * Returns the order's result after the commit. An interrupt doesn't end the wait, and stays set.
+     * Returns the order's result after the commit. An interrupt doesn't end the wait, and its flag
+     * stays set.
      *
      * @throws java.util.concurrent.CompletionException if the batch has failed; the cause is its error
      * @throws IllegalStateException inside a transaction, whose rows the batch might wait for

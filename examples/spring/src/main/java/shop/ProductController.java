@@ -34,7 +34,7 @@ public class ProductController {
                 .orElseGet(() -> failed(HttpStatus.CONFLICT, "product " + id + " is sold out"));
     }
 
-    /** Handles a timeout: there were too many buyers at once. Nothing was written. */
+    /** Handles a timeout, which means too many concurrent buyers. Nothing was written. */
     @ExceptionHandler(LockTimeoutException.class)
     ResponseEntity<String> busy() {
         return failed(HttpStatus.SERVICE_UNAVAILABLE, "there are too many buyers, try again");

@@ -37,7 +37,7 @@ public class ProductService {
         return Optional.of(order);
     }
 
-    /** Returns the total and the remaining stock, as a text. */
+    /** Returns the total and the remaining stock, as text. */
     public String describe(String id) {
         return "Product " + id + ": " + total + " in all, " + left(id) + " left";
     }
