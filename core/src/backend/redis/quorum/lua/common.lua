@@ -1,4 +1,4 @@
--- The data of one name on one server. This file follows service.lua.
+-- Describes and reads the data of one lock on one server. This file follows service.lua.
 -- KEYS: lock, notes, record, status.  ARGV: 1 owner value; see owner_value.rs
 --
 -- lock    string, the owner value that has this server's vote
@@ -27,14 +27,14 @@ local record = {string.match(redis.call('GET', RECORD) or '', '^(%d+) (%d+) (%d+
 local token, released = tonumber(record[1] or 0), tonumber(record[2] or 0)
 local round, voted_at = tonumber(record[3] or LAST_ROUND), tonumber(record[4] or now)
 
--- The record outlives the vote, and lasts until the clock has passed the token.
+-- Writes the record, which outlives the vote and lasts until the clock has passed the token.
 local function write_record()
   local ttl = math.max(redis.call('PTTL', LOCK), math.floor((token - now) / 1000))
   local text = string.format('%.0f %.0f %.0f %.0f', token, released, round, voted_at)
   redis.call('SET', RECORD, text, 'PX', RECORD_TTL + ttl)
 end
 
--- Never shortens the key's life, because a request may have been delayed past a longer renewal.
+-- Raises a key's expiry but never lowers it, because a request may arrive after a longer renewal.
 local function extend(key, ttl)
   redis.call('PEXPIRE', key, math.max(ttl, redis.call('PTTL', key)))
 end
@@ -53,7 +53,8 @@ local function remove_waiter(owner)
   redis.call('ZREM', NOTES, owner, owner_id(owner))
 end
 
--- Returns true if another client has waited for a whole turn. With `by_any`, each waiter counts.
+-- Returns true if another client has waited for a whole turn, or with `by_any` if there is any live
+-- waiter. This also removes the dead waiters that it finds.
 local function is_wanted(by_any)
   local notes = redis.call('ZRANGE', NOTES, 0, MAX_CHECKED_WAITERS - 1, 'WITHSCORES')
   for index = 1, #notes, 2 do

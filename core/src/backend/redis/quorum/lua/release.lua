@@ -4,14 +4,14 @@
 local lease_token, cooldown = tonumber(ARGV[2]), tonumber(ARGV[3])
 
 local result = vote_state(lease_token)
--- A full server allows this write, and after it all others.
+-- This write comes first, because a server that is out of memory allows it, and then all others.
 remove_waiter(caller)
 if holder == caller and cooldown > 0 then
   redis.call('SET', LOCK, (string.gsub(caller, '^(fl1:%x+:%x+):%d+', '%1:0')), 'PX', cooldown)
 elseif holder == caller then
   redis.call('DEL', LOCK)
 end
--- A server without the vote records the release too, so that a late renewal gains nothing.
+-- A server without the vote records the release too, so that a late renewal can't take the vote.
 if lease_token > released then
   token, released = math.max(token, lease_token), lease_token
   write_record()

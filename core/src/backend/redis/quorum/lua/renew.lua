@@ -8,13 +8,13 @@ read_status()
 if not run_id then
   return redis.error_reply(NO_INFO_ERROR)
 end
--- A full server allows this write, and after it all others.
+-- This write comes first, because a server that is out of memory allows it, and then all others.
 remove_waiter(caller)
 update_status(ARGV[4])
 
 local result = vote_state(lease_token)
 if result == 'missing' and mode == 'gain' and holder then
-  -- Waiters take a spare vote for a moment in each round. The mark keeps it for the next renewal.
+  -- Waiters briefly take a spare vote in each round, so reserve the vote for the next renewal.
   set_mark('reserved', ttl)
 elseif result == 'missing' and mode == 'gain' then
   redis.call('SET', LOCK, caller, 'PX', ttl)

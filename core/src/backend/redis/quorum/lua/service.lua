@@ -2,9 +2,9 @@
 -- KEYS: the last key is the status
 --
 -- status  string without an expiry, "in <start> <run id>" or "out <end> <run id>", in server
---         microseconds. A server without a status is new or has lost its data. With the status of
---         another run, its data may be an older copy. Leases that it forgot may still be valid, so
---         it gives no votes while it is out of service
+--         microseconds. A server without a status is new or has lost its data, and a server with
+--         the status of another run may have an older copy. Either may have forgotten leases that
+--         are still valid, so it goes out of service and gives no votes until they have ended
 local STATUS, SECOND = KEYS[#KEYS], 1000000
 local NO_INFO_ERROR =
   'NOPERM a quorum needs the INFO command to notice restarts; allow it with +info'
@@ -18,8 +18,8 @@ local function info_field(section, field)
   return start and string.match(text, '^%w+', start + #field)
 end
 
--- Returns a text that changes each time this process flushes, evicts keys or becomes a replica. If
--- the text is empty, the process still has every vote that it gave since it started.
+-- Returns a string that changes each time this process flushes, evicts keys or becomes a replica.
+-- If the string is empty, the process still has every vote that it gave since it started.
 local function data_losses()
   local commands = redis.pcall('INFO', 'commandstats')
   if type(commands) ~= 'string' then
@@ -36,9 +36,9 @@ local function data_losses()
   return losses .. (string.find(counters, '^0*$') and '' or counters)
 end
 
--- run_id changes with each restart, and each time a replica becomes a primary. It stays nil if the
--- server doesn't reveal it. `state` and `since` stay nil unless the stored status has the current
--- run_id.
+-- run_id changes with each restart, and each time a replica becomes a primary, and stays nil if
+-- the server doesn't reveal it. `state` and `since` stay nil unless the stored status has the
+-- current run_id.
 local run_id, state, since
 
 -- Reads the server's status key. Returns true if the key exists, even if it was written before the
@@ -61,7 +61,7 @@ local function write_status(new_state, time)
 end
 
 -- Starts or ends the wait of a server that is not in service. The wait lasts `wait_ms` from the
--- first call. With `use_uptime`, it counts from the start of a process that has kept its data.
+-- first call, or with `use_uptime` from the start of a process that has kept its data.
 local function update_status(wait_ms, use_uptime)
   if state == 'in' then
     return

@@ -5,9 +5,9 @@
 --   'read'    leaves a server without a status as it is
 --   'guard'   takes a server without a status out of service, as an acquire does
 --   'uptime'  does the same, but counts the wait from the server's start
---   'init'    puts a new server in service. The client has seen this epoch without a status
+--   'init'    puts a new server in service, if the client saw it without a status in this epoch
 -- Returns {'in', 'out' or 'none'; server microseconds; epoch}. The epoch is the run id, a space,
--- and a text that changes with each loss of data.
+-- and a string that changes with each loss of data.
 local action, has_status = ARGV[2], read_status()
 if not run_id then
   return redis.error_reply(NO_INFO_ERROR)

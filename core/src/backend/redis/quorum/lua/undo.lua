@@ -1,4 +1,4 @@
--- Takes back the vote of a failed round, but never that of a later round.
+-- Removes the vote of a failed round, but never the vote of a later round.
 -- ARGV: 2 round, 3 '1' to leave a tombstone
 if holder == caller and round <= tonumber(ARGV[2]) then
   redis.call('DEL', LOCK)

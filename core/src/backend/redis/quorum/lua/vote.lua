@@ -1,6 +1,6 @@
 -- Asks one server for its vote.
--- ARGV: 2 ttl ms, 3 longest ttl ms, 4 round, 5 mode: try | first | again | behind. A waiter that is
---   behind another one of its client only reports that it waits
+-- ARGV: 2 ttl ms, 3 longest ttl ms, 4 round, 5 mode: try | first | again | behind. With 'behind',
+--   the caller only registers as a waiter, because another waiter of its client comes first
 -- Returns {result, run id, number, start of the holder's value}. The result is 'out', 'gone',
 --   'granted' with a token, or 'taken' or 'wanted' with the microseconds since the last vote.
 local WAITER_TTL = 1000
