@@ -24,7 +24,7 @@ CENTRAL = [
     ("simulated: a deadline has no margin for clock drift", CORE + "protocol/timing.rs",
            "period / 100 + Duration::from_millis(2)", "Duration::from_millis(2).min(period)"),
     ("simulated: a claim doesn't take the full ttl", LUA + "acquire.lua",
-           "  redis.call('PEXPIRE', LOCK, ttl)\n", ""),
+           "  redis.call('PEXPIRE', LOCK, left)\n", ""),
     ("simulated: a dead waiter keeps its reservation for 6 s", LUA + "queue.lua",
            "has_missed_claim(owner) and MAX_WAITER_TTL or CLAIM_WINDOW", "MAX_WAITER_TTL"),
     ("simulated: a slow waiter never gets a longer claim window", LUA + "queue.lua",
@@ -50,7 +50,8 @@ MUTANTS = [
     ("simulated: a late renewal shortens a lease", LUA + "renew.lua",
            "  left = math.max(left, redis.call('PTTL', KEYS[1]))\n", ""),
     ("simulated: a cooldown wakes no waiter", LUA + "release.lua",
-           "  hand_over(nil, nil, true)\n", ""),
+           "  hand_over(nil, has_cooldown)\n", "  if not has_cooldown then\n    hand_over()\n  end\n",
+           LUA + "release.lua", "    hand_over(nil, IN_COOLDOWN)\n", ""),
     ("simulated: the wait after a restart counts from the first acquire", SERVICE,
            "if use_uptime and data_losses() == '' then", "if false then"),
 ]

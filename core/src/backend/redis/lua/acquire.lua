@@ -1,4 +1,5 @@
--- Makes one attempt for a waiter, if acquire_fast.lua did not grant the lock.
+-- Makes one attempt for a waiter, if acquire_fast.lua didn't grant the lock. Each case has a
+-- function, and the end of the file chooses among them.
 -- ARGV: 1 owner value, 2 channel prefix, 3 ttl ms, 4 mode: enqueue | poll | try,
 --   5 highest token that this client has seen, 16 digits, 6 limit, if it isn't 1
 -- Returns the token as text if this call granted the lock. Otherwise, it returns
@@ -7,123 +8,157 @@
 --    queue, 1 if the holder is foreign}
 -- Redis calls: free 5, queued 9, poll 8, claim 5.
 local caller, ttl, mode, limit = ARGV[1], tonumber(ARGV[3]), ARGV[4], tonumber(ARGV[6] or 1)
-local id = string.sub(caller, 5, 36)
-highest_seen = tonumber(ARGV[5])
-
--- Restarts the claim windows of a slow client, whose many readers can only claim one at a time.
-local function extend_reservations(client)
-  local ms = math.floor(now() / 1000)
-  local expiry = ms + math.min(ttl, CLAIM_WINDOW) - 0.5
-  local members = redis.call('ZREVRANGEBYSCORE', LEASES, expiry, ms, 'WITHSCORES')
-  for index = 1, #members, 2 do
-    if members[index + 1] % 1 > 0 and parse_owner(members[index]) == client then
-      redis.call('ZADD', LEASES, expiry, members[index])
-    end
-  end
-end
-
+local attempt = {owner = caller, ttl = ttl, highest_seen = tonumber(ARGV[5])}
 local holder = redis.call('GET', LOCK)
-if holder == caller then
-  -- The caller claims its reservation, or repeats a request whose reply was lost. This
-  -- request may have been delayed past a renewal, so it must not shorten the expiry.
+local min_limit = parse_min_limit(holder)
+local is_foreign = holder and holder ~= caller and not min_limit and not parse_owner(holder)
+
+-- Claims the caller's reservation, or answers a retry whose first reply was lost. The request may
+-- have been delayed past a renewal, so it must not shorten the expiry.
+local function claim_exclusive_lease()
   read_record()
-  ttl = math.max(ttl, redis.call('PTTL', LOCK))
-  redis.call('PEXPIRE', LOCK, ttl)
-  if not token then
-    token, flag, lost_token = now(), 'H', now() - 1
-    write_record(ttl)
-  elseif flag == 'W' then
+  local left = math.max(ttl, redis.call('PTTL', LOCK))
+  redis.call('PEXPIRE', LOCK, left)
+  if not record.token then
+    record.token, record.flag, record.lost_token = now(), 'H', now() - 1
+    write_record(left)
+  elseif record.flag == 'W' then
+    -- The flag follows 16 digits and a space.
     redis.call('SETRANGE', RECORD, '17', 'H')
   end
-  return {'granted', token}
+  return {'granted', record.token}
 end
-local min_limit = holder and tonumber(string.match(holder, '^fl1:limit:(%d+)$'))
-local foreign = holder and not min_limit and not parse_owner(holder)
-local layout = foreign and string.match(holder, '^fl(%d+):')
-if layout and layout ~= '1' then
-  return {'newer'}
-end
-if min_limit and limit > 1 then
-  local expiry = redis.call('ZSCORE', LEASES, caller)
-  if expiry and math.ceil(expiry) * 1000 > now() then
-    -- The same for a shared lease.
-    read_record()
-    redis.call('PEXPIRE', LEASES, RECORD_TTL + ttl)
-    redis.call('ZADD', LEASES, math.max(math.ceil(expiry), math.floor(now() / 1000) + ttl), caller)
-    if expiry % 1 > 0 and expiry - now() / 1000 < math.min(ttl, CLAIM_WINDOW) * 0.75 then
-      extend_reservations(parse_owner(caller))
+
+-- Restarts the claim windows of a slow client, whose many readers can only claim one at a time.
+local function extend_reservations(client, window)
+  local new_score = reservation_score(now_ms() + window)
+  local members = redis.call('ZREVRANGEBYSCORE', LEASES, new_score, now_ms(), 'WITHSCORES')
+  for index = 1, #members, 2 do
+    local owner, score = members[index], members[index + 1]
+    if is_reservation(score) and parse_owner(owner) == client then
+      redis.call('ZADD', LEASES, new_score, owner)
     end
-    load_group(min_limit)
-    group.save(true)
-    return {'granted', tonumber(redis.call('ZSCORE', LEASES, id))}
   end
 end
 
-local rank
-if mode == 'poll' or redis.call('ZSCORE', QUEUE, id) then
-  -- A poll never adds a queue entry. A delayed poll can arrive after the waiter has left the queue,
-  -- and that entry would be orphaned.
-  rank = redis.call('ZRANK', QUEUE, caller)
+-- Does the same as claim_exclusive_lease, for the caller's live shared lease with this score.
+local function claim_shared_lease(score)
+  read_record()
+  redis.call('PEXPIRE', LEASES, RECORD_TTL + ttl)
+  redis.call('ZADD', LEASES, math.max(lease_expiry(score), now_ms() + ttl), caller)
+  local window = math.min(ttl, CLAIM_WINDOW)
+  local is_slow_claim = is_reservation(score) and score - now() / 1000 < window * 0.75
+  if is_slow_claim then
+    extend_reservations(client_id(caller), window)
+  end
+  load_group(min_limit)
+  group.save(true)
+  return {'granted', shared_token(caller)}
+end
+
+-- Adds the caller to the end of the queue, and returns true if it is the only waiter. If a retry
+-- finds the caller's entry, the entry stays where it is, and its rank is the second result.
+local function enqueue()
+  local last =
+    redis.call('ZREVRANGEBYSCORE', QUEUE, MAX_ORDER, '0', 'WITHSCORES', 'LIMIT', '0', '1')
+  local order = math.max((tonumber(last[2]) or 0) + 1, now())
+  if redis.call('ZADD', QUEUE, 'NX', order, caller) == 1 then
+    return not last[1]
+  end
+  return false, redis.call('ZRANK', QUEUE, caller)
+end
+
+-- Queues the caller, or renews its heartbeat if it has a `rank`, and tells it when to poll.
+-- `stop_reason` comes from the handover, if this call has run one.
+local function wait_in_queue(rank, stop_reason)
+  local remaining = group and select(2, group.blocker(limit)) or redis.call('PTTL', LOCK)
+  if remaining > 0 and not is_foreign then
+    remaining = math.min(remaining, claim_window_left() or remaining)
+  end
+  local is_first
   if not rank then
-    return {'gone'}
+    is_first, rank = enqueue()
   end
-elseif holder and not min_limit and mode == 'try' then
-  return {'busy'}
+  -- PEXPIRE comes first, because a server that is out of memory rejects a script whose first write
+  -- is ZADD. The waiter would then miss its heartbeat and lose its queue entry.
+  redis.call('PEXPIRE', QUEUE, QUEUE_TTL)
+  if rank then
+    redis.call('ZADD', QUEUE, expiry_score(math.min(ttl, MAX_WAITER_TTL)), owner_id(caller))
+    is_first = rank == 0
+  end
+  if stop_reason == 'more' and not has_granted then
+    -- The handover found only dead waiters, so the caller must poll at once to continue it.
+    is_first, remaining = true, 0
+  end
+  local token_floor = math.max(record.token or 0, now() - 1)
+  return {'queued', remaining, token_floor, is_first and 1 or 0, is_foreign and 1 or 0}
 end
 
-read_record()
-local stop_reason
-if not holder or min_limit then
+-- Grants a free or shared lock if there is room for the caller, and otherwise queues the caller.
+local function acquire_if_room(rank)
+  read_record()
   if min_limit then
     load_group(min_limit)
   else
     end_reservations()
   end
   -- Queued waiters get the lock before a new caller does, even if there is room for the caller.
-  local caller_token
-  caller_token, stop_reason = hand_over(caller, ttl)
-  if not caller_token and not stop_reason and (not group or group.has_room(limit)) then
-    caller_token = grant(caller, ttl, limit)
+  local token, stop_reason = hand_over(attempt)
+  if not token and not stop_reason and (not group or group.has_room(limit)) then
+    token = grant(caller, ttl, limit, attempt.highest_seen)
   end
   if group then
     group.save()
   end
-  if caller_token then
-    return string.format('%.0f', caller_token)
-  end
-  if mode == 'try' then
+  if token then
+    return string.format('%.0f', token)
+  elseif mode == 'try' then
     return {'busy'}
   end
-  rank = rank and redis.call('ZRANK', QUEUE, caller)
-elseif is_cooldown(holder) then
-  -- Remove the dead waiters now, so that a live one is first when the cooldown ends.
-  stop_reason = select(2, hand_over(caller, ttl, true))
-  rank = rank and redis.call('ZRANK', QUEUE, caller)
+  -- The handover may have moved the caller up.
+  return wait_in_queue(rank and redis.call('ZRANK', QUEUE, caller), stop_reason)
 end
 
-local remaining = group and select(2, group.blocker(limit)) or redis.call('PTTL', LOCK)
-if remaining > 0 and not foreign then
-  remaining = math.min(remaining, claim_window_left() or remaining)
+-- Removes dead waiters, so that a live one is first when the cooldown ends, and queues the caller.
+local function wait_for_cooldown(rank)
+  read_record()
+  local _, stop_reason = hand_over(attempt, IN_COOLDOWN)
+  return wait_in_queue(rank and redis.call('ZRANK', QUEUE, caller), stop_reason)
 end
-local first
-if not rank then
-  local last = redis.call('ZREVRANGEBYSCORE', QUEUE, '1e16', '0', 'WITHSCORES', 'LIMIT', '0', '1')
-  local order = math.max((tonumber(last[2]) or 0) + 1, now())
-  if redis.call('ZADD', QUEUE, 'NX', order, caller) == 1 then
-    first = not last[1]
-  else
-    rank = redis.call('ZRANK', QUEUE, caller)
-  end
+
+-- Queues the caller behind an exclusive lease, a reservation or a foreign holder.
+local function wait_for_holder(rank)
+  read_record()
+  return wait_in_queue(rank)
 end
--- PEXPIRE comes first, because a server that is out of memory rejects a script whose first write is
--- ZADD. The waiter would then miss its heartbeat and lose its queue entry.
-redis.call('PEXPIRE', QUEUE, QUEUE_TTL)
-if rank then
-  redis.call('ZADD', QUEUE, ID_SCORE_BASE + now() + math.min(ttl, MAX_WAITER_TTL) * 1000, id)
-  first = rank == 0
+
+local function is_newer_layout(value)
+  local layout = string.match(value, '^fl(%d+):')
+  return layout and layout ~= '1'
 end
-if stop_reason == 'more' and not has_granted then
-  -- The handover found only dead waiters. Tell the caller to poll at once, and so to continue it.
-  first, remaining = true, 0
+
+-- The caller may have the lock already.
+local own_score = min_limit and limit > 1 and redis.call('ZSCORE', LEASES, caller)
+if holder == caller then
+  return claim_exclusive_lease()
+elseif own_score and is_live(own_score) then
+  return claim_shared_lease(own_score)
+elseif is_foreign and is_newer_layout(holder) then
+  return {'newer'}
 end
-return {'queued', remaining, math.max(token or 0, now() - 1), first and 1 or 0, foreign and 1 or 0}
+
+-- A poll, or a caller with a heartbeat or a tombstone, never adds a queue entry. Its request may
+-- have been delayed until after the waiter left the queue, and the entry would then be orphaned.
+local was_queued = mode == 'poll' or redis.call('ZSCORE', QUEUE, owner_id(caller))
+local rank = was_queued and redis.call('ZRANK', QUEUE, caller)
+if was_queued and not rank then
+  return {'gone'}
+elseif not holder or min_limit then
+  return acquire_if_room(rank)
+elseif mode == 'try' and not rank then
+  return {'busy'}
+elseif is_cooldown(holder) then
+  return wait_for_cooldown(rank)
+else
+  return wait_for_holder(rank)
+end

@@ -3,7 +3,7 @@
 -- ARGV: 1 the holder's value, 2 channel prefix
 -- Returns 1, or 0 if the lease no longer exists.
 local value, holder = ARGV[1], redis.call('GET', LOCK)
-local min_limit = holder and tonumber(string.match(holder, '^fl1:limit:(%d+)$'))
+local min_limit = parse_min_limit(holder)
 if min_limit and redis.call('ZSCORE', LEASES, value) then
   -- Expire the lease instead of removing it, so that load_group records it as lost.
   redis.call('PEXPIRE', LEASES, RECORD_TTL)

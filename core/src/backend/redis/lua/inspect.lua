@@ -1,5 +1,5 @@
--- Returns the stored data of one name. It writes nothing.
--- KEYS: lock, queue, token record, leases; see common.lua and queue.lua
+-- Returns the stored data of one lock, and writes nothing.
+-- KEYS: lock, queue, token record, leases; see common.lua
 -- ARGV: 1 maximum number of bytes of a value, 2 maximum number of waiters, and of leases
 -- Returns {value or nil, PTTL, token record or nil, {owner value, order, ...}, microseconds,
 --   {owner value, ms, ..., owner id, token, ...} of the leases that share the lock}

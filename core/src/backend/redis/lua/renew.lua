@@ -1,5 +1,5 @@
 -- Renews one lease. It never shortens the lease, and never creates the lock again.
--- KEYS: lock, token record, and with a limit above 1 also the leases; see queue.lua
+-- KEYS: lock, token record, and with a limit above 1 also the leases; see common.lua
 -- ARGV: 1 owner value, 2 ttl ms, 3 token
 -- Returns 1 if the lease now lasts for at least a full ttl, or 0 if it has ended.
 -- Redis calls: usually 4, and 8 if the lease shares the lock.
@@ -14,7 +14,8 @@ elseif KEYS[3] and holder and string.find(holder, '^fl1:limit:') then
   if not expiry or tonumber(expiry) <= ms then
     return 0
   end
-  -- The lock lasts as long as the longest lease.
+  -- The lock lasts as long as the longest lease. This script runs without common.lua to save time,
+  -- so math.ceil stands for lease_expiry, and 600000 for RECORD_TTL.
   expiry, flag = math.max(math.ceil(expiry), ms + left), 'R'
   left = math.max(expiry - ms, redis.call('PTTL', KEYS[1]))
   redis.call('PEXPIRE', KEYS[1], left)
