@@ -23,8 +23,9 @@ pub(crate) struct Timeouts {
     pub(super) started: Instant,
     /// The start of the wait for a first reply. `None` once the lock is known to be busy.
     unanswered_since: Option<Instant>,
-    /// True if the lock was known to be busy when the call left its local queue.
-    was_busy_locally: bool,
+    /// True if the lock was known to be busy when the call left its local queue, and no request has
+    /// returned an error since.
+    pub(super) was_busy_locally: bool,
     outage: Option<Outage>,
 }
 

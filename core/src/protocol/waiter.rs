@@ -343,6 +343,7 @@ impl WaitMachine {
     /// Handles an error. The waiter retries only if the error is transient.
     fn on_error(&mut self, error: Error, now: Instant) -> Option<Action> {
         let (mode, _) = self.owner.in_flight.take()?;
+        self.timeouts.was_busy_locally = false;
         if error.was_request_applied() {
             self.owner.leftover = Leftover::Unanswered;
         }

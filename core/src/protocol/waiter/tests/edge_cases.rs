@@ -110,6 +110,14 @@ fn a_slow_first_reply_does_not_hide_that_a_local_waiter_found_the_lock_busy() {
 }
 
 #[test]
+fn an_error_of_its_own_request_outweighs_that_a_local_waiter_found_the_lock_busy() {
+    let mut wait = WaitMachine::new(config(Some(ms(1_000))), AcquireMode::Enqueue, at(0));
+    wait.check_local_wait(&Contact::replied(at(0), true), at(0), at(0)).unwrap();
+    wait.handle(Event::Started { jitter: 0.0 }, at(0));
+    assert_fails(wait.handle(transient_error(), at(2_000)), ErrorKind::Unavailable);
+}
+
+#[test]
 fn a_reply_shows_a_busy_lock_until_the_next_reply_is_overdue() {
     for (start, is_busy) in [(4_199, true), (4_200, false)] {
         let mut wait = WaitMachine::new(config(Some(ms(0))), AcquireMode::Enqueue, at(start));
