@@ -1,4 +1,4 @@
-// Operates one lock in Node for the benchmark. `src/driver.rs` describes the commands.
+// Operates one lock in Node for the benchmark. `driver.py` describes the commands.
 //
 // usage: driver.mjs URL LOCK
 

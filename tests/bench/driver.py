@@ -1,6 +1,13 @@
-"""Operates one lock in Python for the benchmark. `src/driver.rs` describes the commands.
+"""Operates one lock in Python for the benchmark.
 
 usage: driver.py URL LOCK
+
+A driver reads commands as lines of JSON, and replies to each with one line. All times are
+nanoseconds of the system's monotonic clock. The drivers in Node and Java only know `cycles`.
+
+["cycles", N]    replies with the duration of each of N cycles of acquire and release
+["acquire", 0]   replies with the times before and after the acquire
+["release", MS]  sleeps for MS milliseconds, and replies with the time before the release
 """
 
 import contextlib

@@ -33,17 +33,20 @@ class Process(subprocess.Popen[bytes]):
         assert self.stdout and select.select([self.stdout], [], [], HANG)[0], f"{self} hangs"
         return json.loads(self.stdout.readline() or sys.exit(f"{self} has failed"))
 
+    def ask(self, *request: object) -> Any:
+        self.send(*request)
+        return self.receive()
+
 
 class Rig(ExitStack):
     """Starts processes, and kills them at the end of its block."""
 
-    def start(self, *command: object, **variables: str) -> Process:
-        pipe, env = subprocess.PIPE, os.environ | variables
-        process = Process(list(map(str, command)), stdin=pipe, stdout=pipe, env=env)
+    def start(self, *command: object) -> Process:
+        process = Process(list(map(str, command)), stdin=subprocess.PIPE, stdout=subprocess.PIPE)
         self.callback(self.enter_context(process).kill)
         return process
 
-    def workers(self, count: int, file: str, *urls: str, **variables: str) -> list[Process]:
+    def workers(self, count: int, file: str, *urls: str) -> list[Process]:
         """Starts workers, and waits until they are ready. `callers.py` describes them."""
         command = [sys.executable, HERE / file]
         if file.endswith(".java"):
@@ -51,20 +54,26 @@ class Rig(ExitStack):
             # The second compiler would still take most of a small machine during the measurement.
             command = ["java", "-XX:TieredStopAtLevel=1", "-cp", f"{TARGET}/bench:{libraries}"]
             command.append(Path(file).stem)
-        workers = [self.start(*command, *urls, **variables) for _ in range(count)]
+        workers = [self.start(*command, *urls) for _ in range(count)]
         for worker in workers:
             worker.receive()
         return workers
 
+    def driver(self, language: str, url: str, lock: str) -> Process:
+        """Starts a driver, which operates one lock. `driver.py` describes its commands."""
+        classes = f"{HERE}/java/target/classes:{HERE}/java/target/dependency/*"
+        commands: dict[str, list[object]] = {
+            "Python": [sys.executable, HERE / "driver.py"],
+            "Node": ["node", HERE / "driver.mjs"],
+            "Java": ["java", "--enable-native-access=ALL-UNNAMED", "-cp", classes, "Driver"],
+        }
+        return self.start(*commands[language], url, lock)
+
     def link(self, server: str) -> str:
-        """Returns the URL of a server behind a new link, without the options of the tests."""
-        url = urlsplit(os.environ[f"FENCELOCK_TEST_{server.upper()}_URL"])
-        ports = [int(host.rpartition(":")[2]) for host in url.netloc.split(",")]
-        # Two of three ZooKeeper clients connect to a follower.
-        port = next(filter({"MongoDB": is_primary, "ZooKeeper": is_follower}.get(server), ports))
-        host = f"{url.netloc.partition(':')[0]}:{self.start(TARGET / 'bench/link', port).receive()}"
-        query = "directConnection=true" if server == "MongoDB" else ""
-        return url._replace(netloc=host, query=query).geturl()
+        """Returns the URL of a server behind a new link."""
+        url = urlsplit(direct_url(server))
+        port = self.start(TARGET / "bench/link", url.port).receive()
+        return url._replace(netloc=f"{url.netloc.partition(':')[0]}:{port}").geturl()
 
     def add_replica(self) -> None:
         """Gives Redis a replica behind a link of its own, and waits until the replica follows."""
@@ -91,6 +100,16 @@ class Rig(ExitStack):
             writes = timeit.repeat(lambda: os.pwrite(fd, bytes(8192), 0), number=1, repeat=200)
         ping, write = median(pings) * 1e3, median(writes) * 1e3
         return f"A `PING` over the link took {ping:.2f} ms, and a durable write {write:.2f} ms."
+
+
+def direct_url(server: str) -> str:
+    """Returns the URL of one member of a server, without the options of the tests."""
+    url = urlsplit(os.environ[f"FENCELOCK_TEST_{server.upper()}_URL"])
+    ports = [int(host.rpartition(":")[2]) for host in url.netloc.split(",")]
+    # Two of three ZooKeeper clients connect to a follower.
+    port = next(filter({"MongoDB": is_primary, "ZooKeeper": is_follower}.get(server), ports))
+    query = "directConnection=true" if server == "MongoDB" else ""
+    return url._replace(netloc=f"{url.netloc.partition(':')[0]}:{port}", query=query).geturl()
 
 
 def is_primary(port: int) -> bool:

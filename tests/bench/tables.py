@@ -1,4 +1,4 @@
-"""Measures over a link of 1 ms, and prints one table of results.md. `run.sh` starts it.
+"""Measures and prints one table of results.md. `run.sh` starts it.
 
 usage: tables.py SECTION ROUNDS
 
@@ -6,6 +6,7 @@ A way is a list of words, such as "redis-py mutex", from which a worker builds i
 """
 
 import os
+import random
 import sys
 import time
 import uuid
@@ -14,13 +15,12 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial
 from itertools import pairwise, product
-from pathlib import Path
 from statistics import median
 from typing import Any, TypeVar
 
 import psycopg
 from fencelock import _native
-from rig import HERE, Process, Rig
+from rig import HERE, Process, Rig, direct_url
 
 PROCESSES = 4
 CALLERS = 12
@@ -29,8 +29,6 @@ SECONDS = 1.5
 WORK = {"No work": 0.0, "5 ms of work": 0.005}
 
 FENCELOCK = {"fencelock": "fencelock", "fair": "fencelock, `fair=True`"}
-BASELINE = os.environ.get("BASELINE", "")
-BUILDS = FENCELOCK | ({"earlier": f"fencelock at `{Path(BASELINE).name}`"} if BASELINE else {})
 PEERS = {
     "Redis": ["redis-py", "Redisson"],
     "MongoDB": ["findAndModify"],
@@ -56,9 +54,29 @@ CROWDS = {
     "Control: `asyncio.Lock`": (4, 8, 0, 10_000),
     "200 clients": (200, 200, 0, 0),
 }
+# The titles of the peers, by their names in the drivers.
+PEER_LOCKS = {
+    "redis-py": "redis-py's Lock",
+    "redis-semaphore": "redis-semaphore's Mutex",
+    "redlock": "redlock",
+    "redisson": "Redisson's RLock",
+    "curator": "Curator's InterProcessMutex",
+}
+# The title of each row, its language, and the two locks that the row compares.
+ON_REDIS = [
+    ("Python, with lock", "Python", "fencelock", "redis-py"),
+    ("Node, acquire", "Node", "fencelock", "redis-semaphore"),
+    ("Node, acquire", "Node", "fencelock", "redlock"),
+    ("Node, acquireSync", "Node", "fencelock-sync", "redis-semaphore"),
+    ("Java, lock", "Java", "fencelock", "redisson"),
+]
+OVER_LINK = [("Node, acquire, over the link", "Node", "fencelock", "redis-semaphore")]
+ON_ZOOKEEPER = [("ZooKeeper, Java, lock", "Java", "fencelock", "curator")]
 
 Key = TypeVar("Key")
 Rows = Iterator[list[str]]
+# The nanoseconds that one lock took, round by round.
+Times = list[list[int]]
 
 
 @dataclass
@@ -117,8 +135,6 @@ def start_locks(rig: Rig, server: str, count: int) -> dict[str, list[Process]]:
     """Returns warm workers for each lock of a server."""
     url = rig.link(server)
     workers = dict.fromkeys(FENCELOCK, rig.workers(count, "callers.py", url))
-    if BASELINE:
-        workers["earlier"] = rig.workers(count, "callers.py", url, PYTHONPATH=BASELINE)
     for peer in PEERS[server]:
         workers[peer] = rig.workers(count, "Callers.java" if peer in IN_JAVA else "callers.py", url)
     for way in workers:
@@ -140,11 +156,11 @@ def hot(server: str, rig: Rig, rounds: int) -> Rows:
 
     loads = {title: (CALLERS, work) for title, work in WORK.items()}
     loads["5 ms, one caller in each process"] = (1, 0.005)
-    keys = [(*load, way) for load in loads.values() for way in BUILDS | peers]
+    keys = [(*load, way) for load in loads.values() for way in FENCELOCK | peers]
     runs = in_rounds(keys, rounds, run)
     best = {load: max((runs[(*load, way)] for way in peers), key=rate) for load in loads.values()}
     yield [f"On {server}", *(cell for title in loads for cell in (title, "Longest wait"))]
-    for way, title in (BUILDS | peers).items():
+    for way, title in (FENCELOCK | peers).items():
         yield [title, *(cell for load in best for cell in cells(runs[(*load, way)], best[load]))]
 
 
@@ -225,19 +241,67 @@ def free(rig: Rig, rounds: int) -> Rows:
     yield ["A free lock", "Acquire and release", "Time, with the best peer as 1"]
     for (server, way), seconds in times.items():
         ratio = seconds / min(times[server, peer] for peer in PEERS[server])
-        yield [f"{server}: {BUILDS.get(way, way)}", f"{seconds * 1e3:.2f} ms", f"{ratio:.2f}"]
+        yield [f"{server}: {FENCELOCK.get(way, way)}", f"{seconds * 1e3:.2f} ms", f"{ratio:.2f}"]
 
 
-def node_link(rig: Rig, rounds: int) -> Rows:
-    """Yields one row for the table of `src/sections/peers.rs`."""
-    url, locks = rig.link("Redis"), ("fencelock", "redis-semaphore")
-    times = {rig.start("node", HERE / "driver.mjs", url, lock): list[int]() for lock in locks}
-    for _, driver in product(range(10 * rounds), times):
-        driver.send("cycles", 60)
-        times[driver] += driver.receive()
-    own, peer = (median(nanos) / 1e3 for nanos in times.values())
-    figures = [f"{own / peer:.2f}", f"{own:.0f} against {peer:.0f} µs"]
-    yield ["Node, acquire, over the link", "redis-semaphore's Mutex", *figures]
+def comparison(title: str, own: Times, peer: str, other: Times) -> list[str]:
+    """Returns a row with the median of the rounds' ratios, which a slow round doesn't change."""
+    ratio = median(median(a) / median(b) for a, b in zip(own, other, strict=True))
+    micros = [median(one for part in times for one in part) / 1e3 for times in (own, other)]
+    digits = 4 if ratio < 0.095 else 2
+    medians = f"{micros[0]:.0f} against {micros[1]:.0f} µs"
+    return [title, PEER_LOCKS[peer], f"{ratio:.{digits}f}", medians]
+
+
+def cycles(url: str, pairs: list[tuple[str, str, str, str]], rounds: int) -> Rows:
+    """Compares free locks. Rounds are short, so that all locks find the machine in one state."""
+    keys = list(dict.fromkeys((language, lock) for _, language, *locks in pairs for lock in locks))
+    times: dict[tuple[str, str], Times] = {key: [] for key in keys}
+    with Rig() as rig:
+        drivers = {(language, lock): rig.driver(language, url, lock) for language, lock in keys}
+        for driver in drivers.values():
+            driver.ask("cycles", 3000)  # a virtual machine only compiles code that runs often
+        for _ in range(rounds):
+            for key in keys:
+                times[key].append(drivers[key].ask("cycles", 60))
+            keys.reverse()
+    for title, language, own, peer in pairs:
+        yield comparison(title, times[language, own], peer, times[language, peer])
+
+
+def handovers(holder: Process, waiter: Process) -> list[int]:
+    """Passes a lock back and forth, and returns the times from each release to the next grant."""
+    times = []
+    holder.ask("acquire", 0)
+    for _ in range(4):
+        waiter.send("acquire", 0)
+        # redis-py polls every 100 ms, so a fixed delay would always end at the same point.
+        released = holder.ask("release", random.randrange(20, 120))
+        requested, acquired = waiter.receive()
+        assert acquired > released, "both drivers held the lock"
+        if requested < released:
+            times.append(acquired - released)
+        holder, waiter = waiter, holder
+    holder.ask("release", 0)
+    return times
+
+
+def languages(rig: Rig, rounds: int) -> Rows:
+    url = direct_url("Redis")
+    yield ["fencelock", "The other lock", "Ratio", "Median times"]
+    yield from cycles(url, ON_REDIS, 30 * rounds)
+    yield from cycles(rig.link("Redis"), OVER_LINK, 10 * rounds)
+    locks = ("fencelock", "redis-py")
+    pairs = [[rig.driver("Python", url, lock) for _ in range(2)] for lock in locks]
+    # The first round warms up.
+    _, *measured = ([handovers(*pair) for pair in pairs] for _ in range(1 + 5 * rounds))
+    own, other = map(list, zip(*measured, strict=True))
+    yield comparison("Python, handover between 2 processes", own, "redis-py", other)
+
+
+def curator(rig: Rig, rounds: int) -> Rows:
+    """Yields the last row of `languages`, which needs other servers."""
+    return cycles(direct_url("ZooKeeper"), ON_ZOOKEEPER, 10 * rounds)
 
 
 def crowd(rig: Rig, rounds: int) -> Rows:
@@ -281,14 +345,17 @@ SECTIONS: dict[str, Callable[[Rig, int], Rows]] = {
     "sale": sale,
     "lone": lone,
     "free": free,
-    "node-link": node_link,
     "crowd": crowd,
     "replicas": replicas,
+    "languages": languages,
+    "curator": curator,
 }
 
 with Rig() as rig:
     rows = list(SECTIONS[sys.argv[1]](rig, int(sys.argv[2])))
     lines = [f"| {' | '.join(row)} |" for row in rows]
     if len(rows) > 1:
-        lines = [lines[0], "|---|" + "--:|" * (len(rows[0]) - 1), *lines[1:], "", rig.describe()]
+        lines.insert(1, "|---|" + "--:|" * (len(rows[0]) - 1))
+    if "FENCELOCK_TEST_DISK" in os.environ:
+        lines += ["", rig.describe()]
     print("\n".join(lines))

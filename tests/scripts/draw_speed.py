@@ -5,13 +5,12 @@ import re
 from pathlib import Path
 
 DOCS = Path(__file__).resolve().parents[2] / "core" / "docs"
-# The language, the rows of fencelock and of its peer in the table, and the peer's label.
+# The language, the first two cells of a row in the table, and the peer's label.
 PAIRS = [
     ("Python", "Python, with lock", "redis-py's Lock", "redis-py"),
     ("Java", "Java, lock", "Redisson's RLock", "Redisson"),
     ("Node", "Node, acquire", "redlock", "redlock"),
     ("Node", "Node, acquire", "redis-semaphore's Mutex", "redis-semaphore"),
-    ("C", "C, acquire", "SET NX PX and compare-and-delete by hiredis", "a bare SET NX"),
 ]
 WIDTH, TOP, PAIR_HEIGHT, BAR_HEIGHT, BAR_LEFT, LONGEST_BAR = 720, 80, 54, 18, 220, 420
 COLOUR, GREY, INK = "#2563eb", "#a8b1bd", "#1e293b"
@@ -24,8 +23,9 @@ def text(x: float, y: float, content: str, more: str = "") -> str:
 def main() -> None:
     page = (DOCS / "results.md").read_text(encoding="utf-8")
     table = page.partition("<!-- languages -->")[2].partition("<!-- end")[0]
-    medians = {row: int(time) for row, time in re.findall(r"^\| (.+) \| (\d+) µs", table, re.M)}
-    scale = LONGEST_BAR / max(medians[row] for pair in PAIRS for row in pair[1:3])
+    rows = re.findall(r"^\| (.+) \| (.+) \| [\d.]+ \| (\d+) against (\d+) µs", table, re.M)
+    medians = {(own, peer): [int(time) for time in times] for own, peer, *times in rows}
+    scale = LONGEST_BAR / max(time for pair in PAIRS for time in medians[pair[1:3]])
     height = TOP + PAIR_HEIGHT * len(PAIRS)
     bold = ' font-weight="bold"'
     parts = [
@@ -39,15 +39,16 @@ def main() -> None:
     for number, (language, own_row, peer_row, peer) in enumerate(PAIRS):
         top = TOP + PAIR_HEIGHT * number
         parts.append(text(20, top + BAR_HEIGHT + 6, language, bold))
-        bars = [("fencelock", own_row, COLOUR), (peer, peer_row, GREY)]
-        for y, (label, row, colour) in zip((top, top + BAR_HEIGHT + 2), bars, strict=True):
-            length = medians[row] * scale
+        own_time, peer_time = medians[own_row, peer_row]
+        bars = [("fencelock", own_time, COLOUR), (peer, peer_time, GREY)]
+        for y, (label, time, colour) in zip((top, top + BAR_HEIGHT + 2), bars, strict=True):
+            length = time * scale
             ink = f' fill="{COLOUR}"{bold}' if colour == COLOUR else ""
             parts += [
                 text(BAR_LEFT - 8, y + 14, label, f' text-anchor="end"{ink}'),
                 f'<rect x="{BAR_LEFT}" y="{y}" width="{length:.0f}" height="{BAR_HEIGHT}"'
                 f' fill="{colour}"/>',
-                text(BAR_LEFT + length + 8, y + 14, f"{medians[row]} µs", ink),
+                text(BAR_LEFT + length + 8, y + 14, f"{time} µs", ink),
             ]
     (DOCS / "speed.svg").write_text("\n".join([*parts, "</svg>", ""]), encoding="utf-8")
 

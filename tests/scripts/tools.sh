@@ -37,7 +37,6 @@ table() {
     need platforms rustup "" ""
     need platforms actionlint "" "actionlint shellcheck"
     need docs jq jq jq
-    need bench hiredis "pkg-config libhiredis-dev" "" pkg-config --exists hiredis
     need chaos valgrind "valgrind libc6-dbg" "" valgrind true
     need redis "redis-server redis-cli" "" redis-server=7.0 \
         eval 'at_least 7.0 redis-server --version && on_path redis-cli'

@@ -1,4 +1,4 @@
-//! Child processes, clocks and lease records, for the chaos scenarios and for the benchmark.
+//! Child processes, clocks and lease records for the chaos scenarios.
 
 pub mod agent;
 pub mod clock;

@@ -16,9 +16,9 @@ import org.redisson.Redisson;
 import org.redisson.api.RLock;
 import org.redisson.config.Config;
 
-/** Operates one lock in Java for the benchmark. {@code src/driver.rs} describes the commands. */
+/** Operates one lock in Java for the benchmark. {@code driver.py} describes the commands. */
 public final class Driver {
-    private static final Pattern COMMAND = Pattern.compile("\\[\"(\\w+)\",(\\d+)]");
+    private static final Pattern COMMAND = Pattern.compile("\\[\"cycles\", (\\d+)]");
     private static final int TTL_MS = 30_000;
 
     private interface Action {
@@ -38,7 +38,7 @@ public final class Driver {
             if (!command.matches()) {
                 throw new IllegalArgumentException(line);
             }
-            System.out.println(run(lock, command.group(1), Integer.parseInt(command.group(2))));
+            System.out.println(cycles(lock, Integer.parseInt(command.group(1))));
         }
         System.exit(0);
     }
@@ -70,31 +70,14 @@ public final class Driver {
         }
     }
 
-    private static String run(Lock lock, String command, int number) throws Exception {
-        switch (command) {
-            case "cycles" -> {
-                StringJoiner times = new StringJoiner(",", "[", "]");
-                for (int i = 0; i < number; i++) {
-                    long start = System.nanoTime();
-                    lock.acquire().run();
-                    lock.release().run();
-                    times.add(Long.toString(System.nanoTime() - start));
-                }
-                return times.toString();
-            }
-            case "acquire" -> {
-                long requested = System.nanoTime();
-                lock.acquire().run();
-                long acquired = System.nanoTime();
-                return "[" + requested + "," + acquired + "]";
-            }
-            case "release" -> {
-                Thread.sleep(number);
-                long released = System.nanoTime();
-                lock.release().run();
-                return Long.toString(released);
-            }
-            default -> throw new IllegalArgumentException("unknown command " + command);
+    private static String cycles(Lock lock, int count) throws Exception {
+        StringJoiner times = new StringJoiner(",", "[", "]");
+        for (int i = 0; i < count; i++) {
+            long start = System.nanoTime();
+            lock.acquire().run();
+            lock.release().run();
+            times.add(Long.toString(System.nanoTime() - start));
         }
+        return times.toString();
     }
 }
