@@ -380,7 +380,8 @@ async fn a_cycle_takes_two_commands_and_a_handover_one_more_slow() {
     let before = script_calls(&server);
     let tasks: Vec<_> = (0..16)
         .map(|_| {
-            let lock = free.clone();
+            // Only a fair lock sends each handover through the server.
+            let lock = fair_lock(&client, "a");
             tokio::spawn(async move {
                 for _ in 0..20 {
                     lock.acquire().await.unwrap().release().await.unwrap();

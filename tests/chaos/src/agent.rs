@@ -26,12 +26,9 @@ pub struct Agent {
 impl Agent {
     /// Starts this program again, with `agent` and these arguments.
     pub fn start(arguments: &[&str]) -> Result<Self> {
-        Self::spawn(Command::new(std::env::current_exe()?).arg("agent").args(arguments))
-    }
-
-    /// Starts any program as an agent.
-    pub fn spawn(command: &mut Command) -> Result<Self> {
-        let mut child = command
+        let mut child = Command::new(std::env::current_exe()?)
+            .arg("agent")
+            .args(arguments)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .kill_on_drop(true)

@@ -6,4 +6,3 @@ mod platform;
 pub mod process;
 pub mod records;
 pub mod samples;
-pub mod waiter_pool;

@@ -3,8 +3,6 @@
 use fencelock::Lease;
 use serde::{Deserialize, Serialize};
 
-use crate::samples::Samples;
-
 /// A lease as its holder saw it. Times are instants of [`clock::now`](crate::clock::now).
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct LeaseRecord {
@@ -49,14 +47,6 @@ pub fn misordered_tokens(records: &mut [LeaseRecord]) -> Vec<String> {
     let wrong = |a: &LeaseRecord, b: &LeaseRecord| a.token == b.token || a.acquired > b.acquired;
     let pairs = records.windows(2).filter(|w| wrong(&w[0], &w[1]));
     pairs.map(|w| format!("tokens do not increase: {:?} and {:?}", w[0], w[1])).collect()
-}
-
-/// Returns the microseconds from the call of release to the return of the next acquire. A lease
-/// only counts if its acquire was already waiting at the release.
-pub fn handover_times(records: &mut [LeaseRecord]) -> Samples {
-    records.sort_by_key(|r| r.token);
-    let waited = records.windows(2).filter(|w| w[1].requested < w[0].ended);
-    waited.map(|w| (w[1].acquired as f64 - w[0].ended as f64) / 1e3).collect()
 }
 
 #[cfg(test)]

@@ -26,16 +26,11 @@ impl Samples {
     }
 
     /// Returns the value that this share of all values doesn't exceed, or NaN if there are none.
-    pub fn quantile(&self, share: f64) -> f64 {
+    fn quantile(&self, share: f64) -> f64 {
         let mut sorted = self.0.clone();
         sorted.sort_by(f64::total_cmp);
         let last = sorted.len().saturating_sub(1);
         sorted.get((last as f64 * share).round() as usize).copied().unwrap_or(f64::NAN)
-    }
-
-    /// Returns the middle value.
-    pub fn median(&self) -> f64 {
-        self.quantile(0.5)
     }
 
     /// Returns the largest value.

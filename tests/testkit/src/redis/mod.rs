@@ -15,9 +15,6 @@ pub use self::pair::RedisPair;
 pub use self::sentinel::RedisSentinel;
 pub use self::server::{RedisServer, SECOND_PORT};
 
-/// The commands that run a script. Each call is one request of a client.
-pub const SCRIPT_COMMANDS: &[&str] = &["evalsha", "eval"];
-
 /// The arguments that make a replica sync at once.
 const FAST_REPLICATION: &[&str] =
     &["--repl-diskless-sync-delay", "0", "--repl-ping-replica-period", "1"];

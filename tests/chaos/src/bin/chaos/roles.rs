@@ -10,7 +10,6 @@ use fencelock::{Client, Lease, Lock, LockOptions, blocking};
 use fencelock_chaos::agent::Parent;
 use fencelock_chaos::clock::{ms, ms_between, now};
 use fencelock_chaos::records::LeaseRecord;
-use fencelock_chaos::waiter_pool;
 use serde::{Deserialize, Serialize};
 
 /// The behaviour of a child process.
@@ -28,8 +27,6 @@ pub(crate) enum Role {
         #[arg(long)]
         threads: bool,
     },
-    /// Acquires any lock at the requested instant, and reports the lease
-    Scheduled { url: String, ttl_ms: u64, hold_ms: u64 },
     /// Acquires the lock in a loop, through every fault, and reports each lease
     Worker {
         url: String,
@@ -39,8 +36,6 @@ pub(crate) enum Role {
         #[arg(long)]
         busy: bool,
     },
-    /// Runs many tasks that contend for the lock
-    WaiterPool { url: String, name: String },
     /// Increments a counter under the lock, and logs each lease, until it is killed
     Incrementer { url: String, name: String, ttl_ms: u64, ledger: PathBuf, counter: PathBuf },
 }
@@ -49,7 +44,6 @@ pub(crate) enum Role {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Instruction {
     Acquire,
-    AcquireAt { name: String, at: u64 },
 }
 
 /// A message from a child to the scenario.
@@ -95,9 +89,7 @@ pub(crate) fn run(role: Role) -> Result<()> {
             Role::Waiter { url, name, ttl_ms, hold_ms, .. } => {
                 waiter(&url, &name, ms(ttl_ms), hold_ms).await
             }
-            Role::Scheduled { url, ttl_ms, hold_ms } => scheduled(&url, ms(ttl_ms), hold_ms).await,
             Role::Worker { url, name, ttl_ms, busy } => worker(&url, &name, ms(ttl_ms), busy).await,
-            Role::WaiterPool { url, name } => waiter_pool::run_agent(&url, &name).await,
             Role::Incrementer { url, name, ttl_ms, ledger, counter } => {
                 let lock = connect(&url, &name, ms(ttl_ms)).await?;
                 incrementer(&lock, &ledger, &counter).await
@@ -111,7 +103,7 @@ async fn connect(url: &str, name: &str, ttl: Duration) -> Result<Lock> {
 }
 
 /// Returns `OK` or the code of the error.
-pub(crate) fn result_code(release: &fencelock::Result<()>) -> String {
+fn result_code(release: &fencelock::Result<()>) -> String {
     release.as_ref().map_or_else(|e| e.kind().code(), |()| "OK").to_owned()
 }
 
@@ -160,19 +152,6 @@ async fn waiter(url: &str, name: &str, ttl: Duration, hold_ms: u64) -> Result<()
         let release_code = result_code(&lease.release().await);
         let record = LeaseRecord::new(&lease, requested, acquired, ended);
         Parent::send(&Event::Released { record, release_code })?;
-    }
-    Ok(())
-}
-
-async fn scheduled(url: &str, ttl: Duration, hold_ms: u64) -> Result<()> {
-    let mut parent = Parent::connect()?;
-    let client = Client::connect(url).await?;
-    Parent::report_ready()?;
-    while let Some(Instruction::AcquireAt { name, at }) = parent.receive().await? {
-        let lock = client.lock_with(&name, LockOptions::new().ttl(ttl))?;
-        let delay = Duration::from_nanos(at.saturating_sub(now()));
-        tokio::time::sleep(delay).await;
-        acquire_once(&lock, ms(hold_ms)).await?;
     }
     Ok(())
 }

@@ -144,7 +144,7 @@ fn check_results(events: Events, outcome: &mut Outcome) -> Vec<LeaseRecord> {
 
 /// Checks that leases don't overlap and that tokens increase. Returns the longest time without a
 /// holder, in milliseconds.
-pub(crate) fn check_records(records: &mut Vec<LeaseRecord>, outcome: &mut Outcome) -> f64 {
+fn check_records(records: &mut Vec<LeaseRecord>, outcome: &mut Outcome) -> f64 {
     records.sort_by_key(|record| record.token);
     let repeated = records.windows(2).filter(|pair| pair[0].token == pair[1].token).count();
     outcome.check(repeated == 0, || format!("{repeated} tokens were granted twice"));

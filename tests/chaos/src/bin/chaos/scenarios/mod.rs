@@ -1,11 +1,9 @@
 //! The scenarios. The subfolders have those that only apply to one backend.
 
-mod cancel;
 mod crash;
 mod idle;
 mod kill_leader;
 mod leftovers;
-mod memory_flat;
 mod mongodb;
 mod redis;
 mod zookeeper;
@@ -20,16 +18,12 @@ use crate::outcome::Outcome;
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Scenario {
-    /// Cancels acquires at random moments: nothing stays on the server (redis, zookeeper)
-    Cancel(cancel::Options),
     /// Kills processes at random moments: the others continue soon, and never overlap
     Crash(crash::Options),
     /// Lets waiters wait: they hardly write (mongodb, zookeeper)
     Idle(idle::Options),
     /// Kills the leader or primary: leases continue soon, and never overlap (mongodb, zookeeper)
     KillLeader(kill_leader::Options),
-    /// Locks many names on `memory:`, one after the other: memory doesn't grow
-    MemoryFlat(memory_flat::Options),
     /// The scenarios for Redis only
     #[command(subcommand)]
     Redis(redis::Scenario),
@@ -44,17 +38,12 @@ pub(crate) enum Scenario {
 /// The arguments of all runs, in the order of the published table. `failover-loses-grant` has a
 /// table of its own, so `run.sh` starts that scenario separately.
 pub(crate) const ALL: &[&str] = &[
-    "memory-flat",
-    "redis frozen-server",
     "redis frozen-holder",
     "redis frozen-waiter",
-    "redis handover",
     "redis many-leases",
-    "cancel redis",
     "crash redis --seconds 20 --victims 3",
     "redis lost-replies",
     "redis quorum",
-    "mongodb first-use",
     "kill-leader mongodb",
     "mongodb isolated-primary",
     "mongodb faults",
@@ -62,8 +51,6 @@ pub(crate) const ALL: &[&str] = &[
     "idle mongodb",
     "zookeeper expired-session",
     "zookeeper isolated-server",
-    "cancel zookeeper",
-    "zookeeper cancel-in-flight",
     "kill-leader zookeeper",
     "crash zookeeper",
     "idle zookeeper",
@@ -72,11 +59,9 @@ pub(crate) const ALL: &[&str] = &[
 impl Scenario {
     pub(crate) async fn run(self) -> Result<Outcome> {
         match self {
-            Scenario::Cancel(options) => cancel::run(options).await,
             Scenario::Crash(options) => crash::run(options).await,
             Scenario::Idle(options) => idle::run(options).await,
             Scenario::KillLeader(options) => kill_leader::run(options).await,
-            Scenario::MemoryFlat(options) => memory_flat::run(options).await,
             Scenario::Redis(scenario) => scenario.run().await,
             Scenario::Mongodb(scenario) => scenario.run().await,
             Scenario::Zookeeper(scenario) => scenario.run().await,

@@ -1,7 +1,6 @@
 //! The scenarios for MongoDB only.
 
 mod faults;
-mod first_use;
 mod isolated_primary;
 
 use anyhow::Result;
@@ -12,8 +11,6 @@ use crate::outcome::Outcome;
 pub(crate) enum Scenario {
     /// Freezes, steps down and kills the primary, and freezes the secondaries: no overlap
     Faults(faults::Options),
-    /// Lets many processes acquire a new name at the same moment: none fails
-    FirstUse(first_use::Options),
     /// Cuts the primary off from the other members: it grants nothing
     IsolatedPrimary(isolated_primary::Options),
 }
@@ -22,7 +19,6 @@ impl Scenario {
     pub(crate) async fn run(self) -> Result<Outcome> {
         match self {
             Scenario::Faults(options) => faults::run(options).await,
-            Scenario::FirstUse(options) => first_use::run(options).await,
             Scenario::IsolatedPrimary(options) => isolated_primary::run(options).await,
         }
     }

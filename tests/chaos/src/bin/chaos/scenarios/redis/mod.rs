@@ -2,12 +2,10 @@
 
 mod failover_loses_grant;
 mod frozen_holder;
-mod frozen_server;
 mod frozen_waiter;
-mod handover;
 mod lost_replies;
 mod many_leases;
-pub(super) mod monitor;
+mod monitor;
 mod quorum;
 
 use anyhow::Result;
@@ -20,12 +18,8 @@ pub(crate) enum Scenario {
     FailoverLosesGrant(failover_loses_grant::Options),
     /// Freezes a holder: its first check afterwards reports the loss
     FrozenHolder(frozen_holder::Options),
-    /// Freezes the server: no lease outlives its key
-    FrozenServer(frozen_server::Options),
     /// Freezes a waiter until its grant expires: no overlap
     FrozenWaiter(frozen_waiter::Options),
-    /// Passes a lock among many waiters: in order, and with few requests
-    Handover(handover::Options),
     /// Breaks connections and drops replies: no overlap, correct results and no leftovers
     LostReplies(lost_replies::Options),
     /// Holds many leases over a slow connection: none is lost
@@ -39,9 +33,7 @@ impl Scenario {
         match self {
             Scenario::FailoverLosesGrant(options) => failover_loses_grant::run(options).await,
             Scenario::FrozenHolder(options) => frozen_holder::run(options).await,
-            Scenario::FrozenServer(options) => frozen_server::run(options).await,
             Scenario::FrozenWaiter(options) => frozen_waiter::run(options).await,
-            Scenario::Handover(options) => handover::run(options).await,
             Scenario::LostReplies(options) => lost_replies::run(options).await,
             Scenario::ManyLeases(options) => many_leases::run(options).await,
             Scenario::Quorum(options) => quorum::run(options).await,

@@ -1,4 +1,4 @@
-//! The commands that a Redis server runs, with its own time stamps, from MONITOR.
+//! The commands that a Redis server runs, as reported by MONITOR.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
@@ -12,8 +12,6 @@ use redis::aio::MultiplexedConnection;
 /// One command that the server ran.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Command {
-    /// Microseconds since 1970, by the server's clock.
-    pub(crate) at: u64,
     /// True if a script ran the command.
     pub(crate) in_script: bool,
     /// The command and its arguments.
@@ -49,11 +47,6 @@ impl Monitor {
         Ok(Monitor { socket, commands })
     }
 
-    /// Takes all commands that arrived since the last call.
-    pub(crate) fn take(&self) -> Vec<Command> {
-        self.commands.try_iter().collect()
-    }
-
     /// Takes all commands that the server has run by now, including those still in transit.
     /// `connection` must be open already, or its handshake would be among them.
     pub(crate) async fn flush(
@@ -83,10 +76,7 @@ impl Drop for Monitor {
 /// Parses a line like `+1700000000.123456 [0 127.0.0.1:50000] "GET" "a"`. Commands from scripts
 /// have `lua` instead of the address.
 fn parse(line: &str) -> Option<Command> {
-    let (stamp, rest) = line.strip_prefix('+')?.split_once(" [")?;
-    let (seconds, micros) = stamp.split_once('.')?;
-    let at = seconds.parse::<u64>().ok()? * 1_000_000 + micros.parse::<u64>().ok()?;
-    let (source, rest) = rest.split_once("] ")?;
+    let (source, rest) = line.strip_prefix('+')?.split_once("] ")?;
     let mut words = Vec::new();
     let mut word: Option<String> = None;
     let mut chars = rest.chars();
@@ -99,7 +89,7 @@ fn parse(line: &str) -> Option<Command> {
             (Some(text), c) => text.push(c),
         }
     }
-    Some(Command { at, in_script: source.ends_with(" lua"), words })
+    Some(Command { in_script: source.ends_with(" lua"), words })
 }
 
 #[cfg(test)]
@@ -111,11 +101,7 @@ mod tests {
         let words = |words: &[&str]| words.iter().map(|w| w.to_string()).collect();
         assert_eq!(
             parse("+12.000034 [0 127.0.0.1:1] \"SET\" \"a \\\"b\\\\\" \"\"\r\n"),
-            Some(Command {
-                at: 12_000_034,
-                in_script: false,
-                words: words(&["SET", "a \"b\\", ""])
-            })
+            Some(Command { in_script: false, words: words(&["SET", "a \"b\\", ""]) })
         );
         let script = parse("+1.5 [0 lua] \"DEL\" \"x\"\r\n");
         assert!(script.is_some_and(|c| c.in_script && c.words == ["DEL", "x"]));

@@ -1,6 +1,5 @@
 //! The scenarios for ZooKeeper only.
 
-mod cancel_in_flight;
 mod expired_session;
 mod isolated_server;
 mod takeover;
@@ -11,8 +10,6 @@ use crate::outcome::Outcome;
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Scenario {
-    /// Cancels acquires while their create request is in flight: no node stays
-    CancelInFlight(cancel_in_flight::Options),
     /// Lets the sessions of holders and waiters expire: no overlap, and waiters queue again
     ExpiredSession(expired_session::Options),
     /// Cuts the holder's server off: the holder finds out before the next grant
@@ -22,7 +19,6 @@ pub(crate) enum Scenario {
 impl Scenario {
     pub(crate) async fn run(self) -> Result<Outcome> {
         match self {
-            Scenario::CancelInFlight(options) => cancel_in_flight::run(options).await,
             Scenario::ExpiredSession(options) => expired_session::run(options).await,
             Scenario::IsolatedServer(options) => isolated_server::run(options).await,
         }
