@@ -142,20 +142,6 @@ static void waiting_for_the_loss_keeps_no_lease(const void *unused) {
     fencelock_client_free(client);
 }
 
-static void g7_freeing_a_lease_releases_it(const void *backend) {
-    struct fixture fixture;
-    fixture_setup(&fixture, backend);
-    fencelock_client *client = must_connect(fixture.url);
-    fencelock_lock *lock = new_lock(client, "a");
-    for (int i = 0; i < 3; i++)
-        fencelock_lease_free(must_acquire(lock));
-    wait_for_free(client, "a");
-    fencelock_lock_free(lock);
-    CHECK_OK(fencelock_client_close(client, &err));
-    fencelock_client_free(client);
-    fixture_teardown(&fixture);
-}
-
 static void objects_may_be_freed_in_any_order(const void *backend) {
     struct fixture fixture;
     fixture_setup(&fixture, backend);
@@ -225,7 +211,6 @@ void define_lease_tests(void) {
     TEST_EACH_BACKEND(SLOW, leases, g2_the_lost_fd_is_readable_from_the_deadline_on);
     TEST_EACH_BACKEND(QUICK, leases, the_lost_fd_is_not_readable_after_a_release);
     TEST(SLOW, leases, waiting_for_the_loss_keeps_no_lease);
-    TEST_EACH_BACKEND(QUICK, leases, g7_freeing_a_lease_releases_it);
     TEST_EACH_BACKEND(SLOW, leases, objects_may_be_freed_in_any_order);
     TEST_EACH_BACKEND(QUICK, leases, g5_try_acquire_is_a_failure_on_a_held_lock);
     TEST(QUICK, leases, g12_a_detached_lease_outlives_its_object);

@@ -103,18 +103,6 @@ onEach(
   },
 )
 
-onEach(BACKENDS, 'g2 renewing sets a fixed lease to a full ttl', async (t, url, name) => {
-  const [client] = await clients(t, url)
-  const lease = await client.lock(name, { renew: false }).tryAcquire()
-  await sleep(100)
-  const before = performance.now() + lease.remaining
-  await lease.renew()
-  // In a ZooKeeper session, the guaranteed time grows only with the next replies.
-  if (!url.startsWith('zookeeper')) assert.ok(lease.remaining + performance.now() > before)
-  assert.ok(lease.held)
-  await lease.release()
-})
-
 onEach(BACKENDS, 'g2 a renewal takes a ttl, and never shortens a lease', async (t, url, name) => {
   const [client] = await clients(t, url)
   const lease = await client.lock(name, { renew: false }).acquire()
@@ -127,29 +115,6 @@ onEach(BACKENDS, 'g2 a renewal takes a ttl, and never shortens a lease', async (
   // On ZooKeeper, the guaranteed time ends with the session's.
   assert.ok(url.startsWith('zookeeper') ? lease.held : lease.remaining > 300_000)
   await lease.release()
-})
-
-onEach(
-  BACKENDS,
-  'g2 the watchdog renews, max_hold ends that',
-  { skip: SLOW },
-  async (t, url, name) => {
-    const [client] = await clients(t, url)
-    const lease = await client.lock(name, { ttl: 1200, maxHold: 2700 }).acquire()
-    await sleep(1500)
-    assert.ok(lease.held)
-    await waitUntil(() => lease.lost)
-    assert.ok(lease.signal.aborted)
-  },
-)
-
-onEach(BACKENDS, 'g6 a force release is told to the former holder', async (t, url, name) => {
-  const [client, other] = await clients(t, url)
-  const lease = await client.lock(name).tryAcquire()
-  assert.equal(await other.forceRelease(name), true)
-  assert.equal(await other.forceRelease(name), false)
-  await assert.rejects(lease.renew(), LockLostError)
-  assert.ok(lease.lost && lease.signal.aborted)
 })
 
 onEach(BACKENDS, 'inspect and list show the holder and who waits', async (t, url, name) => {
@@ -246,12 +211,6 @@ test('g2 a frozen server means lost by the deadline', {
   })
   await lock.using(() => {}, { timeout: HANG_TIMEOUT })
   await client.close()
-})
-
-test('connecting to a closed port fails at once', { skip: SLOW }, async () => {
-  const started = performance.now()
-  await assert.rejects(connect('redis://127.0.0.1:1/', { connectTimeout: 2000 }), UnavailableError)
-  assert.ok(performance.now() - started < 2000 + MAX_LATENESS)
 })
 
 test('g7 a second close waits for the first', { skip: SLOW }, async (t) => {

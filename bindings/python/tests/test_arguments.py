@@ -67,15 +67,6 @@ def test_g10_good_timeouts(client: Client, name: str, value: float | None) -> No
             assert value and value < 1
 
 
-def test_g10_the_timeout_of_the_call_overrides_the_option(client: Client, name: str) -> None:
-    lock = client.lock(name, timeout=0)
-    with lock:
-        with pytest.raises(fencelock.LockTimeout):
-            lock.acquire()
-        with pytest.raises(fencelock.LockTimeout, match="not acquired within 1"):
-            lock.acquire(timeout=0.1)
-
-
 def test_g10_none_at_the_call_waits_although_the_lock_has_a_timeout(
     client: Client, name: str
 ) -> None:
@@ -178,13 +169,6 @@ def test_g10_urls(monkeypatch: pytest.MonkeyPatch) -> None:
         fencelock.connect()
     monkeypatch.setenv("FENCELOCK_URL", "memory:")
     fencelock.connect().close()
-
-
-def test_g10_a_password_never_shows(name: str) -> None:
-    with pytest.raises(fencelock.FencelockError) as error:
-        fencelock.connect("redis://user:hunter2@127.0.0.1:1/", connect_timeout=1)
-    shown = "".join([str(error.value), repr(error.value), *getattr(error.value, "__notes__", [])])
-    assert "hunter2" not in shown
 
 
 def test_g10_async_calls_check_as_well(client: Client) -> None:

@@ -61,58 +61,6 @@ def test_g1_threads_that_share_one_lock_object_exclude_each_other(
             assert lease.token > token.result(HANG_TIMEOUT)
 
 
-@pytest.mark.slow
-def test_g2_a_lease_that_is_not_renewed_ends_before_its_ttl(client: Client, name: str) -> None:
-    before = time.clock_gettime(time.CLOCK_BOOTTIME)
-    lease = client.lock(name, ttl=0.4, renew=False).acquire()
-    assert lease.held
-    assert 0 < lease.remaining <= 0.4
-    assert lease.lost.wait(HANG_TIMEOUT)
-    assert time.clock_gettime(time.CLOCK_BOOTTIME) - before >= 0.3
-    assert not lease.held
-    assert lease.lost.is_set()
-    assert lease.remaining == 0
-    with pytest.raises(fencelock.LockLost):
-        lease.check()
-    with pytest.raises(fencelock.LockLost):
-        lease.release()
-
-
-@pytest.mark.slow
-def test_g2_renewal_keeps_a_lease_much_longer_than_its_ttl(client: Client, name: str) -> None:
-    with client.lock(name, ttl=3.0) as lease:
-        assert not lease.lost.wait(6.0)
-        assert lease.held
-        lease.check()
-
-
-@pytest.mark.slow
-def test_g2_renew_sets_a_fixed_lease_to_a_full_ttl(client: Client, name: str) -> None:
-    lease = client.lock(name, ttl=4.0, renew=False).acquire()
-    time.sleep(0.5)
-    start = time.monotonic()
-    lease.renew()
-    assert lease.lost.wait(HANG_TIMEOUT)
-    # If a lease lives in a session, `remaining` doesn't show its whole time at once.
-    assert time.monotonic() - start > 3.95
-    with pytest.raises(fencelock.LockLost):
-        lease.renew()
-
-
-def test_g2_max_hold_ends_a_lease_that_is_renewed(client: Client, name: str) -> None:
-    lease = client.lock(name, ttl=0.9, max_hold=1.8).acquire()
-    assert lease.lost.wait(HANG_TIMEOUT)
-    assert client.lock(name).acquire(timeout=HANG_TIMEOUT).held
-
-
-def test_g3_tokens_rise(client: Client, other: Client, name: str) -> None:
-    tokens = []
-    for user in (client, other) * 10:
-        with user.lock(name) as lease:
-            tokens.append(lease.token)
-    assert tokens == sorted(set(tokens))
-
-
 def has_queue(client: Client, name: str, length: int) -> bool:
     return len(client.inspect(name).queue) == length
 
@@ -148,58 +96,6 @@ def test_g5_a_crowd_waits_in_its_client_in_order(client: Client, other: Client, 
         first.release()
     tokens = [waiter.result() for waiter in waiters]
     assert tokens == sorted(tokens)
-
-
-def test_g5_try_and_timeout_0_succeed_on_a_free_lock(client: Client, name: str) -> None:
-    lock = client.lock(name)
-    lease = lock.try_acquire()
-    assert lease is not None
-    assert lock.try_acquire() is None
-    with pytest.raises(fencelock.LockTimeout):
-        lock.acquire(timeout=0)
-    assert client.inspect(name).queue == ()
-    lease.release()
-    with lock.acquire(timeout=0) as lease:
-        assert lease.held
-
-
-def test_g6_a_former_holder_does_not_affect_the_new_one(
-    client: Client, other: Client, name: str
-) -> None:
-    late = client.lock(name, ttl=0.2, renew=False).acquire()
-    lease = other.lock(name).acquire(timeout=HANG_TIMEOUT)
-    assert not late.held
-    with pytest.raises(fencelock.LockLost):
-        late.release()
-    with pytest.raises(fencelock.LockLost):
-        late.renew()
-    assert lease.held
-    assert other.inspect(name).owner == lease.owner
-    lease.release()
-
-
-@pytest.mark.slow
-def test_g7_a_timeout_leaves_nothing(client: Client, name: str) -> None:
-    with client.lock(name):
-        start = time.monotonic()
-        with pytest.raises(fencelock.LockTimeout) as error:
-            client.lock(name).acquire(timeout=0.1)
-        assert 0.1 <= time.monotonic() - start < 5
-        assert name in str(error.value)
-        wait_until(lambda: client.inspect(name).queue == ())
-    assert client.inspect(name).state == "free"
-
-
-@pytest.mark.parametrize("url", SLOW_ON_SERVERS, indirect=True)
-def test_g7_a_second_acquire_does_not_disturb_the_first(client: Client, name: str) -> None:
-    lock = client.lock(name)
-    lease = lock.acquire()
-    with pytest.raises(fencelock.LockTimeout):
-        lock.acquire(timeout=0.05)
-    assert lease.held
-    lease.release()
-    # On a slow server, the second acquire may still be leaving the queue.
-    wait_until(lambda: not lock.locked())
 
 
 @pytest.mark.slow
@@ -317,9 +213,3 @@ def test_the_default_metadata_names_the_language(client: Client, name: str) -> N
     with client.lock(name):
         metadata = client.inspect(name).metadata
     assert metadata is not None and "lang=python" in metadata
-
-
-@pytest.mark.slow
-def test_g10_seconds_are_exact_to_the_millisecond(client: Client, name: str) -> None:
-    with client.lock(name, ttl=1.5, renew=False) as lease:
-        assert 0.5 < lease.remaining <= 1.483

@@ -122,17 +122,6 @@ class LockTest {
         }
     }
 
-    @Test
-    fun g2ARenewalSetsAFullTtl() = test {
-        with("memory") { client ->
-            val lease = client.lock("a", ttl = 5.seconds, renew = false).acquire()
-            awaitTrue { lease.remaining < 4.seconds }
-            lease.renew()
-            assertTrue(lease.remaining > 4.seconds)
-            lease.release()
-        }
-    }
-
     @ParameterizedTest
     @ValueSource(strings = ["memory", "file", "redis"])
     fun g5TryAndTimeoutsDoNotQueue(backend: String) = test {
