@@ -211,7 +211,8 @@ async fn g5_the_readers_of_a_client_enter_before_a_later_writer_slow(fixture: Fi
     let Ok(shared) = client.lock_with("a", LockOptions::new().shared()) else {
         return assert!(fixture.url.starts_with("redis-quorum:"));
     };
-    let exclusive = lock(&other, "a", ms(30_000));
+    // In a turn, the holder would pass the lock straight to the writer, which shares its client.
+    let exclusive = fair_lock(&other, "a");
     let holder = exclusive.acquire().await.unwrap();
     let readers = crowd(&shared, 100);
     await_waiters(&other, "a", 100).await;
