@@ -17,6 +17,8 @@ use crate::{faults, network, outages, workload};
 
 /// The longest time from a grant to its last handover, on a clock that drifts.
 pub(crate) const MAX_TIME: Duration = Duration::from_millis(101);
+/// The most callers of one turn, each of which takes the next token.
+pub(crate) const MAX_CALLERS: u64 = 16;
 
 struct Turn {
     owner: String,
@@ -79,7 +81,10 @@ async fn hot_name(world: &Rc<World>) {
     assert!(cohorts.len() < turns.len() / 2, "cohort: the crowd needed {} grants", cohorts.len());
     for cohort in cohorts {
         let (size, time) = (cohort.len(), cohort[cohort.len() - 1].began - cohort[0].began);
-        assert!(size <= 16 && time <= MAX_TIME, "cohort: {size} callers in {time:?}");
+        assert!(
+            size as u64 <= MAX_CALLERS && time <= MAX_TIME,
+            "cohort: {size} callers in {time:?}"
+        );
     }
 }
 

@@ -32,8 +32,8 @@
 //! | `history` | no call hangs, no lock is left, and an idle client sends nothing |
 //!
 //! The checks make the same exceptions as the guarantees. After lost data, a clock that jumps
-//! forward or a `force_release`, calls that have begun may overlap for one ttl. A quorum gets no
-//! such exception while one server has data, and transactions never get one.
+//! forward or a `force_release`, calls and turns that have begun may overlap for one ttl. A quorum
+//! gets no such exception while one server has data, and transactions never get one.
 //!
 //! An outage's length includes twelve round trips for a new connection. A call must succeed if the
 //! outage ends 1 s before its timeout, or 3 s if a connection stays silent. With Sentinel and a ttl

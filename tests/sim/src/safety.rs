@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use fencelock::{ErrorKind, Lease};
 
+use crate::cohorts;
 use crate::executor::{Time, now};
 use crate::faults::Fault;
 use crate::plan::{Feature, Topology};
@@ -38,7 +39,8 @@ struct Watched {
 }
 
 /// A time in which a documented cause can end a lease early: lost data, a clock that jumps forward,
-/// or `force_release`. Each call that begins before its end is exempt from exclusion for one ttl.
+/// or `force_release`. Each call that begins before its end is exempt from exclusion for one ttl,
+/// and so are the later callers of its turn, because a turn only reports a loss.
 ///
 /// Transactions get no amnesty; see `database.rs`.
 pub(crate) struct Amnesty<'a>(&'a World, usize);
@@ -67,7 +69,7 @@ impl Safety {
     fn has_amnesty(&self, call: &Call) -> bool {
         self.amnesties.iter().any(|(name, end)| {
             name.is_none_or(|name| call.names.contains(&name))
-                && call.began <= *end
+                && call.turn_began <= *end
                 && now().saturating_sub(*end) <= call.longest_ttl.mul_f64(1.02)
         })
     }
@@ -85,6 +87,22 @@ pub(crate) fn observe_clocks(world: &World) {
     world.safety.borrow_mut().had_slow_clock |= world.servers().clock_skew() > MAX_CLOCK_SKEW;
 }
 
+/// Returns the start of the first call whose grant `call` may use.
+fn turn_start(calls: &[Call], call: &Call) -> Time {
+    let is_predecessor = |other: &&Call| {
+        let is_in_block = |token: &u64| {
+            call.tokens.iter().any(|own| (token + 1..token + cohorts::MAX_CALLERS).contains(own))
+        };
+        // A transaction, and a wait for several names, hold leases that the program doesn't see.
+        let is_opaque = other.kind == CallKind::Transaction || other.names.len() > 1;
+        other.tag == call.tag
+            && other.names.iter().any(|name| call.names.contains(name))
+            && call.began <= other.returned + cohorts::MAX_TIME.mul_f64(1.01)
+            && (is_opaque || other.tokens.iter().any(is_in_block))
+    };
+    calls.iter().filter(is_predecessor).map(|other| other.began).fold(call.began, Time::min)
+}
+
 /// Checks a new lease against the limits and tokens of all earlier ones (G1, G3).
 pub(crate) fn on_grant(world: &World, id: usize, lease: &Rc<Lease>) {
     let mut call = world.call(id);
@@ -93,8 +111,11 @@ pub(crate) fn on_grant(world: &World, id: usize, lease: &Rc<Lease>) {
     call.lease = Rc::downgrade(lease);
     call.deadline = now() + call.process.to_true_duration(lease.remaining());
     trace!(world, "#{id} is granted: {:?} for {:?}", call.tokens, lease.remaining());
-    call.was_binding = lease.is_held() && !world.safety.borrow().has_amnesty(&call);
     drop(call);
+    let turn_began = turn_start(&world.calls.borrow(), &world.calls.borrow()[id]);
+    world.call(id).turn_began = turn_began;
+    let was_binding = lease.is_held() && !world.safety.borrow().has_amnesty(&world.call(id));
+    world.call(id).was_binding = was_binding;
     observe_clocks(world);
     let (calls, mut safety) = (world.calls.borrow(), world.safety.borrow_mut());
     safety.watched.push(Watched { call: id, has_ended: false, compared_at: 0 });
@@ -112,8 +133,11 @@ pub(crate) fn on_grant(world: &World, id: usize, lease: &Rc<Lease>) {
             };
             // Leases that share a lock can return in another order than the server granted them.
             let is_exclusive = old.was_binding && new.was_binding && old.limit.min(new.limit) == 1;
+            // The tokens of a lost turn are lower than those of the next holder (G3).
+            let is_in_lost_turn = safety.has_amnesty(new) && old.tag != new.tag;
+            let began = if is_in_lost_turn { new.turn_began } else { new.began };
             let is_earlier =
-                old.returned < new.began || is_exclusive && !safety.may_have_revived(new, old);
+                old.returned < began || is_exclusive && !safety.may_have_revived(new, old);
             // Even a slow clock passes each token in the end.
             let margin = now() - new.began + 3 * MAX_CLOCK_SKEW;
             let is_passed =

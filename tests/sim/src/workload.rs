@@ -34,6 +34,8 @@ pub(crate) struct Call {
     pub(crate) has_watchdog: bool,
     pub(crate) timeout: Option<Duration>,
     pub(crate) began: Time,
+    /// Equals `began`, unless the call has joined the turn of an earlier call.
+    pub(crate) turn_began: Time,
     pub(crate) outcome: Outcome,
     /// The time at which the acquire returned or was cancelled.
     pub(crate) returned: Time,
@@ -272,6 +274,7 @@ fn new_call(world: &World, client: &Client, work: Work) -> (usize, Lock) {
         has_watchdog,
         timeout,
         began: now(),
+        turn_began: now(),
         outcome: Outcome::Pending,
         returned: FOREVER,
         ended: FOREVER,
