@@ -99,7 +99,7 @@ async fn take_turn(lock: &Lock, turns: &Turns, work: Duration) -> u64 {
     turns.borrow_mut().push(Turn { owner: lease.owner(), token, began: now(), is_over: false });
     sleep(up_to(work)).await;
     turns.borrow_mut()[index].is_over = true;
-    lease.release().await.expect("all servers are up");
+    lease.release().await.expect("false loss");
     token
 }
 
