@@ -99,7 +99,7 @@ fn a_local_waiter_gets_a_reply_to_its_first_attempt_but_not_after_a_restart() {
 }
 
 #[test]
-fn a_slow_first_reply_does_not_hide_that_a_local_waiter_found_the_lock_busy() {
+fn a_late_first_reply_does_not_hide_that_a_local_waiter_found_the_lock_busy() {
     for (is_busy, expected) in [(true, ErrorKind::Timeout), (false, ErrorKind::Unavailable)] {
         let mut wait = WaitMachine::new(config(Some(ms(1_000))), AcquireMode::Enqueue, at(0));
         wait.check_local_wait(&Contact::replied(at(0), is_busy), at(0), at(0)).unwrap();
