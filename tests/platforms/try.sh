@@ -39,7 +39,8 @@ node program.mjs fencelock-wasm exit memory: try
 echo "== Java"
 cp "$packages"/fencelock-[0-9]*[0-9].jar fencelock.jar
 : >turns
-java -cp fencelock.jar Peer.java "$url" try 1 turns 1 </dev/null
+# One round, with a limit of one holder, a ttl of 30 s and no work.
+java -cp fencelock.jar Peer.java "$url" try 1 turns 1 30000 0 </dev/null
 is_free
 
 echo "== C"
