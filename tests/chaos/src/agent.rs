@@ -57,7 +57,9 @@ impl Agent {
         let Ok(line) = timeout(max_wait, self.output.next_line()).await else {
             bail!("agent {} sent nothing for {max_wait:?}", self.pid);
         };
-        let line = line?.with_context(|| format!("agent {} has exited", self.pid))?;
+        let Some(line) = line? else {
+            bail!("agent {} has exited ({})", self.pid, self.child.wait().await?);
+        };
         serde_json::from_str(&line).with_context(|| format!("agent {} sent {line}", self.pid))
     }
 
