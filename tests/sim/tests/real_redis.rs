@@ -126,7 +126,8 @@ fn replay(
 }
 
 fn send(stream: &mut TcpStream, commands: &[Frame]) -> Vec<Frame> {
-    stream.write_all(&commands.iter().flat_map(Frame::encode).collect::<Vec<_>>()).unwrap();
+    // In a debug build, `flat_map` would copy the scripts byte by byte.
+    stream.write_all(&Vec::from_iter(commands.iter().map(Frame::encode)).concat()).unwrap();
     let (mut buffer, mut replies, mut chunk) = (Vec::new(), Vec::new(), [0; 8192]);
     while replies.len() < commands.len() {
         let count = stream.read(&mut chunk).unwrap();

@@ -10,8 +10,14 @@ fn run(seed: u64) -> Report {
     simulate(seed, Mode::Quiet).unwrap_or_else(|failure| panic!("{failure}"))
 }
 
+/// Uses two threads, because the quorum's seeds take longer than all other tests together.
 fn run_fixed_seeds(topology: Topology) {
-    let reports: Vec<_> = SEEDS.filter(|seed| Topology::of(*seed) == topology).map(run).collect();
+    let seeds = SEEDS.filter(move |seed| Topology::of(*seed) == topology);
+    let half = move |first| Vec::from_iter(seeds.clone().skip(first).step_by(2).map(run));
+    let reports = thread::scope(|scope| {
+        let other = scope.spawn(|| half(1));
+        Vec::from_iter(half(0).into_iter().chain(other.join().expect("a seed has failed")))
+    });
     assert!(reports.iter().any(|report| report.grants > 0));
     assert!(reports.iter().any(|report| report.commits > 0));
 }
