@@ -7,6 +7,14 @@ SHELL := /bin/bash -euo pipefail
 .DELETE_ON_ERROR:
 MAKEFLAGS += --no-print-directory
 
+# The shell would split or expand a path such as `~/work projects`, and then use other folders.
+# Only these targets quote every path, so the others stop before they run anything.
+IN_ANY_FOLDER := help demo clean tools-% node java uniffi c cli wasm
+CHECKED_GOALS := $(filter-out $(IN_ANY_FOLDER),$(MAKECMDGOALS))
+ifneq ($(and $(CHECKED_GOALS),$(shell pwd -P | tr -cd ' \t"\047`$$&|;:<>()[]{}*?\\' | tr ' \t' __)),)
+$(error `make $(CHECKED_GOALS)` can't run in "$(CURDIR)". Move this clone to a path without spaces and without characters that a shell interprets)
+endif
+
 export CARGO_TARGET_DIR := $(CURDIR)/target
 export PATH := $(CURDIR)/target/tools/bin:$(PATH)
 # Maven only runs for seconds, so a quick start matters more than speed.
@@ -20,7 +28,9 @@ MVN_GOAL := install
 
 LOCKED := $(if $(CI),--locked)
 BUILD := cargo build --profile $(PROFILE) $(LOCKED)
-BUILD_OUT := $(CARGO_TARGET_DIR)/$(PROFILE:dev=debug)
+BUILD_OUT := "$$CARGO_TARGET_DIR/$(PROFILE:dev=debug)"
+# Some shells leave the tilde in `PREFIX=~/.local` as it is.
+INSTALL_TO := "$(patsubst ~/%,$$HOME/%,$(PREFIX))"
 VENV := $(CURDIR)/.venv/bin
 PIP := $(VENV)/uv pip install --quiet --system-certs --compile-bytecode --python $(VENV)/python
 MVN := mvn -B -ntp -q -f bindings/java
@@ -90,7 +100,7 @@ uniffi-generator: tools-rust
 
 c: tools-rust ## build the C library and install it in PREFIX, which is target/install
 	$(BUILD) -p fencelock-c
-	bindings/c/install.sh $(BUILD_OUT) $(PREFIX)
+	bindings/c/install.sh $(BUILD_OUT) $(INSTALL_TO)
 
 wasm: tools-rust tools-node ## build the WebAssembly package below target/wasm; needs rustup
 	bindings/build.sh wasm32-wasip2 release
@@ -101,7 +111,7 @@ c-header: tools-rust ## regenerate include/fencelock.h from bindings/c/src
 
 cli: tools-rust ## build the command and install it in PREFIX, with manual and completions
 	$(BUILD) -p fencelock-cli
-	bindings/cli/install.sh $(BUILD_OUT) $(PREFIX)
+	bindings/cli/install.sh $(BUILD_OUT) $(INSTALL_TO)
 
 .venv/.zig: .venv/.ready
 	$(PIP) ziglang==0.17.1 cargo-zigbuild==0.24.1

@@ -45,7 +45,7 @@ TESTS := $(filter-out $(WITHOUT:%=test-%) $(if $(NO_JAVA),test-spring),$(addpref
 
 # Runs two steps at a time, and continues after a failure. Builds come first, or they would slow the tests.
 steps:
-	@rm -rf $(LOGS) && mkdir -p $(LOGS) && echo "each step writes its output to $(LOGS)/STEP.log"
+	@rm -rf target/test-logs && mkdir -p $(LOGS) && echo "each step writes its output to $(LOGS)/STEP.log"
 	@for stage in "$(SETUP:%=logged-%)" "$(BUILDS:%=logged-%)" "$(TESTS:%=logged-%)"; do \
 		$(MAKE) -j2 BUILT=yes $$stage; done
 	@tests/scripts/summary.py $(WITHOUT:%=--without=%) $(LOGS) $(SETUP) $(BUILDS) $(TESTS)

@@ -8,7 +8,7 @@ VERSION_STEPS = $(VERSIONS:%=version-%)
 VERSION_FOLDER = $(CURDIR)/target/tools/$@
 
 test-versions: tools-redis tools-postgresql tools-mariadb tools-zookeeper $(call needs,rust-tests dev-python dev-node dev-java) ## the oldest and newest servers and runtimes
-	@mkdir -p $(LOGS) && rm -rf $(LOGS)/version-*
+	@mkdir -p $(LOGS) && rm -rf target/test-logs/version-*
 	@$(MAKE) -j2 $(VERSION_STEPS:%=logged-%)
 	@tests/scripts/summary.py $(LOGS) $(VERSION_STEPS)
 
