@@ -6,7 +6,7 @@
 set -euo pipefail
 
 built=$1
-prefix=$2
+prefix=${2:?name the folder to install into}
 here=$(cd "$(dirname "$0")" && pwd)
 
 header=$here/../../include/fencelock.h
@@ -20,12 +20,10 @@ source "$here/../platform.sh" "$built"
 
 mkdir -p "$prefix"/{include,lib/pkgconfig,lib/cmake/fencelock}
 cp "$header" "$prefix/include/"
-# Don't overwrite a library that a running program has mapped.
-rm -f "$prefix/lib/"libfencelock.* "$prefix/bin/fencelock_c.dll"
 
 link_versions() { # SONAME PLAIN
-    ln -s "${shared#lib/}" "$prefix/lib/$1"
-    ln -s "$1" "$prefix/lib/$2"
+    ln -sf "${shared#lib/}" "$prefix/lib/$1"
+    ln -sf "$1" "$prefix/lib/$2"
     link_property="IMPORTED_SONAME \"$1\""
 }
 
@@ -59,6 +57,8 @@ case $target in
         copy_import_library fencelock_c.dll.lib lib/fencelock.lib
         ;;
 esac
+# Don't overwrite a library that a running program has mapped. Other versions stay for their programs.
+rm -f "$prefix/$shared" "$prefix/$static"
 cp "$built/$(library c)" "$prefix/$shared"
 cp "$built/$built_static" "$prefix/$static"
 

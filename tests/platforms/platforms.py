@@ -25,7 +25,7 @@ Words = list[str | Path]
 WINE = {
     "WINEPREFIX": str(TOOLS / "wine"),
     "WINEDEBUG": "-all",
-    "WINEDLLOVERRIDES": "mscoree,mshtml=",
+    "WINEDLLOVERRIDES": "mscoree,mshtml,winemenubuilder.exe=",
 }
 
 

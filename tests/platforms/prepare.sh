@@ -4,7 +4,7 @@
 #
 # usage: tests/platforms/prepare.sh [STEP...]    (the functions of this file; all by default)
 set -euo pipefail
-cd "$(dirname "$0")/../.."
+cd -P "$(dirname "$0")/../.."
 here=$PWD/target/platforms
 tools=$here/tools
 mkdir -p "$tools"
@@ -76,7 +76,8 @@ musl() {
 windows() {
     conda windows-python win-64 python=3.11
     conda windows-runtimes win-64 nodejs=20 openjdk=17
-    export WINEPREFIX=$tools/wine WINEDEBUG=-all WINEDLLOVERRIDES='mscoree,mshtml='
+    # winemenubuilder would write menus and file types into the user's home.
+    export WINEPREFIX=$tools/wine WINEDEBUG=-all WINEDLLOVERRIDES='mscoree,mshtml,winemenubuilder.exe='
     if [[ ! -e $WINEPREFIX/.complete ]]; then
         wineboot --init && wine winecfg -v win10
         # Wine 8 lacks the function from which Rust takes random numbers.
@@ -102,7 +103,7 @@ wasm() {
 }
 
 pack() {
-    bindings/dist.sh "$here/packages" target/debug "$here"/*-*/debug
+    bindings/dist.sh target/platforms/packages target/debug "$here"/*-*/debug
 }
 
 (($# > 0)) || set -- host aarch64 musl windows wasm pack

@@ -3,7 +3,7 @@
 #
 # usage: tests/scripts/check-targets.sh [OPTION OF CARGO...]
 set -euo pipefail
-cd "$(dirname "$0")/../.."
+cd -P "$(dirname "$0")/../.."
 macos=aarch64-apple-darwin windows=x86_64-pc-windows-msvc
 
 has_std() { test -d "$(rustc --print target-libdir --target $macos)" -a -d "$(rustc --print target-libdir --target $windows)"; }

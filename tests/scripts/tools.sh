@@ -10,7 +10,7 @@
 # from conda-forge, and stay below target/tools. Debian's packages of most servers would enable a
 # system service, so apt never installs those servers.
 set -euo pipefail
-cd "$(dirname "$0")/../.."
+cd -P "$(dirname "$0")/../.."
 tools=$PWD/target/tools
 PATH=$tools/bin:$PATH
 rust=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
@@ -92,6 +92,7 @@ apt_install() { # ROWS: one line of packages for each
 
 # An installed conda comes first, because it knows the user's mirrors.
 conda_create() { # FOLDER PACKAGE...
+    [[ $1 == "$PWD"/target/?* ]] || { echo "$1 would be replaced, so it must be below $PWD/target" && return 1; }
     [[ ! -e $1/.complete ]] || return 0
     echo "fetching from conda-forge: ${*:2}"
     rm -rf "$1"
@@ -146,7 +147,11 @@ unpack_pgbouncer() { # PROGRAMS DEBIAN CONDA
 }
 
 complaint() { # PROGRAMS DEBIAN CONDA
-    echo "missing or too old: $1; put a current version on PATH${2:+ (on Debian: apt-get install $2)}"
+    if [[ $1 == cargo* || $1 == rustup ]]; then
+        echo "missing or too old: $1; install Rust $rust or later with rustup (https://rustup.rs), or run \`rustup update\`"
+    else
+        echo "missing or too old: $1; put a current version on PATH${2:+ (on Debian: apt-get install $2)}"
+    fi
 }
 
 # The jars get their final folder in one step, so an interrupted download never looks complete.
