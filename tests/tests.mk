@@ -15,22 +15,34 @@ REPORTS = $(LOGS)/$@
 DEV_OUT := $(CARGO_TARGET_DIR)/debug
 DEV_PREFIX := target/test-install
 SERVERS := $(DEV_OUT)/testkit run
+# The languages and servers whose tools `make test` couldn't get. ZooKeeper needs Java.
+WITHOUT :=
+NO_JAVA := $(filter java,$(WITHOUT))
+NO_SERVERS := $(filter mongodb postgresql,$(WITHOUT)) $(NO_JAVA:java=zookeeper)
+and-server = $(if $(filter $(1),$(NO_SERVERS)),,$(comma)$(1))
+# Under make, a test fails without its server. Only an empty URL makes it skip.
+ifneq ($(filter postgresql,$(WITHOUT)),)
+export FENCELOCK_TEST_POSTGRESQL_URL :=
+endif
 # A step only starts the servers that it uses, because MySQL alone needs seconds to start.
 BACKENDS := redis,mongodb,zookeeper
 WITH_BACKENDS := $(SERVERS) $(call tier,redis,$(BACKENDS))
-WITH_POSTGRESQL := $(WITH_BACKENDS),postgresql
-WITH_SERVERS := $(SERVERS) $(call tier,redis$(comma)postgresql,all)
-# The languages whose tools `make test` couldn't get. ZooKeeper needs Java.
-WITHOUT :=
-NO_JAVA := $(filter java,$(WITHOUT))
-CORE_SERVERS := $(SERVERS) redis,mongodb$(if $(NO_JAVA),,$(comma)zookeeper)
+WITH_POSTGRESQL := $(WITH_BACKENDS)$(call and-server,postgresql)
+WITH_SERVERS := $(SERVERS) $(call tier,redis$(call and-server,postgresql),all)
+CORE_SERVERS := $(SERVERS) redis$(call and-server,mongodb)$(call and-server,zookeeper)
+
+ifneq ($(and $(filter test test-%,$(MAKECMDGOALS)),$(filter-out Linux,$(shell uname -s))),)
+$(error the test kit needs Linux. On this system, run each language's own tests, which skip those with a server: \
+	`cargo test`; `pip install '.[test]' && pytest` in bindings/python; `npm run build && npm test` in bindings/node; \
+	`mvn test -Dcargo.profile=dev` in bindings/java)
+endif
 
 # ---- The two tiers
 
 test: ## the quick tier, with real servers; the last line is the total
-	@tests/scripts/tools.sh rust python redis mongodb postgresql
-	@$(MAKE) steps TIER=quick WITHOUT="$$(for language in node java c; do \
-		tests/scripts/tools.sh $$language || printf '%s ' $$language; done)"
+	@tests/scripts/tools.sh rust python redis
+	@$(MAKE) steps TIER=quick WITHOUT="$$(for group in mongodb postgresql node java c; do \
+		tests/scripts/tools.sh $$group || printf '%s ' $$group; done)"
 
 test-all: ## all tests, also failovers, bounds on real time, sanitizers and packages
 	@tests/scripts/tools.sh rust python node java c packages docs redis mongodb zookeeper \
@@ -40,7 +52,7 @@ test-all: ## all tests, also failovers, bounds on real time, sanitizers and pack
 
 SETUP := rust-tests downloads
 BUILDS := $(filter-out $(WITHOUT:%=dev-%),dev-java dev-python dev-node dev-c $(call tier,,dev-cli dev-uniffi))
-TESTS := $(filter-out $(WITHOUT:%=test-%) $(if $(NO_JAVA),test-spring),$(addprefix test-,core java spring python c node cli sales docs \
+TESTS := $(filter-out $(WITHOUT:%=test-%) $(if $(NO_JAVA),test-spring) $(NO_SERVERS:postgresql=test-sales),$(addprefix test-,core java spring python c node cli sales docs \
 	$(call tier,,deployments languages examples uniffi packages)))
 
 # Runs two steps at a time, and continues after a failure. Builds come first, or they would slow the tests.
@@ -110,7 +122,7 @@ target/tools/bin/bun: | tools-node
 
 export RUST_TEST_THREADS := 3
 # A plain `cargo test` ignores the tests that need a server or are slow.
-RUST_FILTER := -- --include-ignored $(K) $(if $(NO_JAVA),--skip zookeeper) $(call tier,--skip _slow)
+RUST_FILTER := -- --include-ignored $(K) $(addprefix --skip ,$(NO_SERVERS)) $(call tier,--skip _slow)
 PYTEST = $(VENV)/python -m pytest $(call tier,-m 'not slow') $(if $(K),-k '$(K)') --junitxml=$(REPORTS)/pytest.xml
 # $(call without,WORDS) makes pytest leave out the tests whose names have one of the words.
 without = $(if $(1),-k 'test $(foreach word,$(1),and not $(word))')
@@ -167,8 +179,11 @@ test-spring: $(call needs,dev-java) ## the starter's tests on Spring Boot 2.7, 3
 spring-boot%:
 	$(MVN_TEST) -Dmaven.main.skip -DskipTests -Pspring-tests,boot$* $(call tier,,$(call on-jdk,$(JDK_OF_BOOT$*))) test
 
-test-uniffi: $(call needs,dev-java dev-uniffi) ## the Kotlin tests
-	$(SERVERS) redis $(MVN_TEST) -Pkotlin,kotlin-tests -pl kotlin resources:testResources kotlin:test-compile@test-compile surefire:test
+KOTLIN_TEST = $(SERVERS) redis $(MVN_TEST) -Pkotlin,kotlin-tests -pl kotlin
+NEWEST_KOTLIN := -Dkotlin.stdlib.version=2.4.21 -Dcoroutines.version=1.11.0 -Dsurefire.reportNameSuffix=newest
+test-uniffi: $(call needs,dev-java dev-uniffi) ## the Kotlin tests, with the oldest and the newest libraries
+	$(KOTLIN_TEST) resources:testResources kotlin:test-compile@test-compile surefire:test
+	$(KOTLIN_TEST) $(NEWEST_KOTLIN) surefire:test
 
 test-c: tools-c $(call tier,,tools-packages) $(call needs,dev-c) ## the C tests; again with AddressSanitizer
 	@mkdir -p $(REPORTS)

@@ -74,7 +74,9 @@ def shortened(output: str) -> list[str]:
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--without", action="append", default=[], help="a language without tools")
+    parser.add_argument(
+        "--without", action="append", default=[], help="a missing language or server"
+    )
     parser.add_argument("logs", type=Path)
     parser.add_argument("steps", nargs="+")
     options = parser.parse_args()
@@ -85,13 +87,13 @@ def main() -> int:
     for name, count in counts.items():
         if count.total():
             print(f"{name:<18}", *(f"{count[outcome]:>8}" for outcome in OUTCOMES))
-    for language in options.without:
-        print(f"\nSKIPPED {language}: `make tools-{language}` names the missing tools")
-        if language == "java":
+    for group in options.without:
+        print(f"\nSKIPPED {group}: `make tools-{group}` names the missing tools")
+        if group == "java":
             print("SKIPPED zookeeper: the server needs Java")
         if os.environ.get("CI"):
             total["failed"] += 1
-            failures.append((language, "its tools are missing, and CI allows no skip"))
+            failures.append((group, "its tools are missing, and CI allows no skip"))
     for number, (name, output) in enumerate(failures):
         lines = shortened(output) if number < MAX_FAILURES_SHOWN else []
         print(f"\nFAILED {name}", *lines, sep="\n    ")

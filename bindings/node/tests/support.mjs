@@ -33,6 +33,8 @@ const PACKAGE = new URL('../index.mjs', import.meta.url)
 class MissingPrerequisite extends Error {
   constructor(what) {
     super(`needs ${what}: run \`make test-node\``)
+    // make leaves the URL of a server empty if it couldn't get that server.
+    this.isExpected = !TIER || process.env[what] === ''
   }
 }
 
@@ -43,7 +45,7 @@ export function test(name, ...rest) {
     try {
       await run(t)
     } catch (error) {
-      if (TIER || !(error instanceof MissingPrerequisite)) throw error
+      if (!(error instanceof MissingPrerequisite && error.isExpected)) throw error
       t.skip(error.message)
     }
   })

@@ -57,6 +57,8 @@ def skip_or_fail(reason: str) -> NoReturn:
 
 def required(variable: str) -> str:
     """Returns a variable that the test kit sets."""
+    if os.environ.get(variable) == "":
+        pytest.skip(f"make couldn't get the server of {variable}")
     return os.environ.get(variable) or skip_or_fail(f"{variable} is not set")
 
 

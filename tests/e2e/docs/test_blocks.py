@@ -25,6 +25,8 @@ def ours() -> dict[tuple[str, str], list[pages.Block]]:
 @pytest.fixture(scope="module", autouse=True)
 def fence() -> None:
     """Creates the table that transactions under a lock need."""
+    if not programs.server("postgresql"):
+        return  # make couldn't get PostgreSQL, and the README's programs use SQLite
     table = _native.fence_table("postgresql").replace("TABLE", "TABLE IF NOT EXISTS")
     with psycopg.connect(programs.server("postgresql")) as connection:
         connection.execute(table)

@@ -72,7 +72,8 @@ final class Support {
     /** Returns a variable that the test kit sets. */
     static String variable(String name) {
         String value = System.getenv(name);
-        require(value != null && !value.isEmpty(), name + " is not set; run `make test-java`");
+        assumeTrue(!"".equals(value), "make couldn't get the server of " + name);
+        require(value != null, name + " is not set; run `make test-java`");
         return value;
     }
 

@@ -76,7 +76,9 @@ final class Database implements AutoCloseable {
     }
 
     private static boolean isExpected(String variable) {
-        return System.getenv(variable) != null || System.getenv("FENCELOCK_TEST_TIER") != null;
+        // make leaves the URL of a server empty if it couldn't get that server.
+        String value = System.getenv(variable);
+        return value != null ? !value.isEmpty() : System.getenv("FENCELOCK_TEST_TIER") != null;
     }
 
     /** Returns the JDBC URL of a database, or of the server's default database for null. */

@@ -1,0 +1,102 @@
+"""make and its scripts stop with a clear message where they can't work, and harm nothing."""
+
+import os
+import re
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+from pages import ROOT
+
+MAKEFILES = ["Makefile", "tests/tests.mk", "tests/versions.mk"]
+TARGETS = re.findall(
+    r"^([a-z-]+):.*## ", "".join((ROOT / name).read_text() for name in MAKEFILES), re.MULTILINE
+)
+IN_ANY_FOLDER = {"help", "demo", "clean", "node", "java", "uniffi", "c", "cli", "wasm"}
+
+
+def script(file: Path, code: str) -> None:
+    file.parent.mkdir(parents=True, exist_ok=True)
+    file.write_text(f"#!/bin/sh\n{code}\n")
+    file.chmod(0o755)
+
+
+def clone(folder: Path, tools: str = "") -> Path:
+    """Copies the makefiles, and replaces tools.sh by some lines of code."""
+    script(folder / "tests/scripts/tools.sh", tools)
+    for name in [*MAKEFILES, "tests/scripts/summary.py"]:
+        shutil.copy(ROOT / name, folder / name)
+    return folder
+
+
+def run(folder: Path, *command: str | Path, **variables: str) -> tuple[int, str]:
+    """Returns the exit code and the output. The command doesn't inherit the outer make's state."""
+    env = {"PATH": os.environ["PATH"], "HOME": str(folder)} | variables
+    ended = subprocess.run(
+        command, cwd=folder, env=env, capture_output=True, text=True, timeout=120
+    )
+    return ended.returncode, ended.stdout + ended.stderr
+
+
+@pytest.mark.parametrize("name", ["work projects", "work;x", "work&x", "wor?", "work'x", "work$x"])
+def test_a_path_that_a_shell_would_change_stops_make_before_any_command(
+    tmp_path: Path, name: str
+) -> None:
+    folder = clone(tmp_path / name / "fencelock", tools="touch changed")
+    script(tmp_path / "work/thesis", "")
+    before = sorted(tmp_path.rglob("*"))
+    for target in [*sorted(set(TARGETS) - IN_ANY_FOLDER), "steps", "dev-c"]:
+        status, output = run(folder, "make", "demo", target)
+        assert status and "Move this clone" in output, target
+    assert sorted(tmp_path.rglob("*")) == before
+
+
+def test_the_other_targets_never_put_the_path_in_a_command(tmp_path: Path) -> None:
+    folder = clone(tmp_path / "work projects")
+    for name in ("package.json", "package-lock.json"):
+        script(folder / "bindings/node" / name, "")
+    status, output = run(folder, "make", "--dry-run", *IN_ANY_FOLDER, "tools-rust")
+    assert status == 0 and "work projects" not in output, output
+
+
+def test_an_unusual_but_harmless_path_is_accepted(tmp_path: Path) -> None:
+    assert run(clone(tmp_path / "zoë@2,a=b%2F+~"), "make", "--dry-run", "lint-java")[0] == 0
+
+
+@pytest.mark.parametrize("prefix", ["~/my tools", "{}/my tools"])
+def test_an_installation_gets_its_prefix_as_one_argument(tmp_path: Path, prefix: str) -> None:
+    folder = clone(tmp_path / "work projects")
+    script(folder / "bindings/cli/install.sh", 'printf "[%s]" "$@"')
+    _, output = run(folder, "make", "cli", "BUILD=true", f"PREFIX={prefix.format(folder)}")
+    assert f"[{folder}/target/release][{folder}/my tools]" in output
+
+
+@pytest.mark.parametrize("command", [["bindings/dist.sh"], ["tests/scripts/tools.sh", "conda"]])
+def test_a_script_replaces_no_folder_outside_target(tmp_path: Path, command: list[str]) -> None:
+    script(tmp_path / "thesis", "")
+    status, output = run(ROOT, *command, tmp_path, "nothing")
+    assert status and "must be below" in output
+    assert (tmp_path / "thesis").exists()
+
+
+def test_on_another_system_the_tests_stop_and_name_each_languages_commands(tmp_path: Path) -> None:
+    folder = clone(tmp_path / "clone", tools="touch changed")
+    script(tmp_path / "bin/uname", "echo Darwin")
+    status, output = run(folder, "make", "test", PATH=f"{tmp_path}/bin:{os.environ['PATH']}")
+    assert status and not (folder / "changed").exists()
+    assert all(
+        words in output for words in ("Linux", "cargo test", "pytest", "npm test", "mvn test")
+    )
+
+
+@pytest.mark.parametrize("server", ["mongodb", "postgresql"])
+@pytest.mark.parametrize("ci", ["", "true"])
+def test_a_missing_server_is_named_and_only_fails_ci(tmp_path: Path, server: str, ci: str) -> None:
+    folder = clone(tmp_path, tools=f'case "$*" in *{server}*) exit 1; esac')
+    with (folder / "Makefile").open("a") as makefile:
+        makefile.write("one:\n\t@echo 'test result: ok. 1 passed; 0 failed; 0 ignored;'\n")
+    status, output = run(folder, "make", "test", "SETUP=help", "BUILDS=help", "TESTS=one", CI=ci)
+    assert f"SKIPPED {server}" in output
+    assert f"\n1 passed, {1 if ci else 0} failed\n" in output
+    assert bool(status) == bool(ci)
