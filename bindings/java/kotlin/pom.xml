@@ -17,6 +17,12 @@
   <properties>
     <module.name>dev.fencelock.kotlin</module.name>
     <kotlin.version>2.4.21</kotlin.version>
+    <!-- The oldest versions that the jar supports, which are those of Spring Boot 3.5. Kotlin 1.9 reads
+         classes up to the language version 2.0. `make test-uniffi` also runs with the newest libraries. -->
+    <kotlin.stdlib.version>1.9.25</kotlin.stdlib.version>
+    <coroutines.version>1.8.1</coroutines.version>
+    <kotlin.compiler.languageVersion>2.0</kotlin.compiler.languageVersion>
+    <kotlin.compiler.apiVersion>2.0</kotlin.compiler.apiVersion>
     <!-- Otherwise the compiler's daemon keeps running after the build. -->
     <kotlin.compiler.daemon>false</kotlin.compiler.daemon>
     <!-- Keeps the native library out of the sources jar. -->
@@ -27,12 +33,12 @@
     <dependency>
       <groupId>org.jetbrains.kotlin</groupId>
       <artifactId>kotlin-stdlib</artifactId>
-      <version>${kotlin.version}</version>
+      <version>${kotlin.stdlib.version}</version>
     </dependency>
     <dependency>
       <groupId>org.jetbrains.kotlinx</groupId>
       <artifactId>kotlinx-coroutines-core</artifactId>
-      <version>1.11.0</version>
+      <version>${coroutines.version}</version>
     </dependency>
     <!-- uniffi's code calls the native library through JNA. -->
     <dependency>
@@ -68,6 +74,7 @@
           <jvmTarget>17</jvmTarget>
           <args>
             <arg>-Werror</arg>
+            <arg>-Xsuppress-version-warnings</arg>
           </args>
         </configuration>
         <executions>

@@ -6,7 +6,6 @@ import shutil
 import sys
 import tarfile
 import threading
-from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
@@ -14,9 +13,6 @@ import pages
 import programs
 import pytest
 from conftest import ROOT, one
-
-# Found before the tests change the home.
-MAVEN = Path.home() / ".m2"
 
 
 def unpack(archive: Path, folder: Path) -> Path:
@@ -134,30 +130,52 @@ def test_jar(dist: Path, workdir: Path, monkeypatch: pytest.MonkeyPatch) -> None
     quick_start("java", "bindings/java/README.md", workdir)
 
 
-def test_kotlin_jar(dist: Path, workdir: Path) -> None:
-    """Uses the compiler and the libraries that Maven has fetched to build the jar."""
+# An application whose parent chooses the versions of Kotlin's compiler and libraries.
+KOTLIN_POM = """<project>
+<modelVersion>4.0.0</modelVersion><artifactId>start</artifactId>
+<parent>
+  <groupId>org.springframework.boot</groupId><artifactId>spring-boot-starter-parent</artifactId>
+  <version>{boot}</version><relativePath/>
+</parent>
+<dependencies>
+  <dependency>
+    <groupId>dev.fencelock</groupId><artifactId>fencelock-kotlin</artifactId><version>0</version>
+    <scope>system</scope><systemPath>{jar}</systemPath>
+  </dependency>
+  <dependency>
+    <groupId>org.jetbrains.kotlinx</groupId><artifactId>kotlinx-coroutines-core</artifactId>
+  </dependency>
+  <dependency><groupId>net.java.dev.jna</groupId>{jna}</dependency>
+</dependencies>
+<build><sourceDirectory>src</sourceDirectory><plugins><plugin>
+  <groupId>org.jetbrains.kotlin</groupId><artifactId>kotlin-maven-plugin</artifactId>
+</plugin></plugins></build>
+</project>"""
+
+
+@pytest.mark.parametrize("boot", ["3.5.9", "4.0.1", "4.1.0"])
+def test_kotlin_jar_with_the_kotlin_of_spring_boot(
+    dist: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, boot: str
+) -> None:
+    """Keeps the user's environment, because Maven needs its settings to download the compilers."""
     code = programs.of_this_run(pages.code("bindings/java/README.md", "kotlin", "Kotlin"))
     imports, body = code.split("\n\n", 1)
     stubs = "fun update(token: ULong) = check(token > 0uL)"
-    main = f"suspend fun main() {{\n{body}\n}}"
-    (workdir / "Start.kt").write_text(f"{imports}\n{stubs}\n{main}\n")
-    library = ":".join([*libraries("kotlin-stdlib", "kotlinx-coroutines-core-jvm", "jna")])
-    others = ["kotlin-script-runtime", "kotlin-reflect", "kotlin-daemon-embeddable", "annotations"]
-    compiler = ":".join([library, *libraries("kotlin-compiler-embeddable", *others)])
+    (tmp_path / "src").mkdir()
+    main = f'suspend fun main() {{\n{body}\nprintln("done")\n}}'
+    (tmp_path / "src/Start.kt").write_text(f"{imports}\n{stubs}\n{main}\n")
     jar = one(dist, "fencelock-kotlin-[0-9].[0-9].[0-9].jar")
-    compile_kotlin = "org.jetbrains.kotlin.cli.jvm.K2JVMCompiler"
-    options = ["-no-stdlib", "-no-reflect", "-cp", f"{library}:{jar}", "-d", str(workdir)]
-    programs.run(workdir, "java", "-cp", compiler, compile_kotlin, *options, workdir / "Start.kt")
-    programs.run(workdir, "java", "-cp", f"{workdir}:{library}:{jar}", "StartKt")
-
-
-def libraries(*names: str) -> Iterator[str]:
-    """Yields the newest version of each library in Maven's folder."""
-    for name in names:
-        found = (MAVEN / "repository").glob(f"**/{name}/*/{name}-[0-9]*.jar")
-        numbers = {tuple(map(int, re.findall(r"\d+", jar.parent.name))): jar for jar in found}
-        assert numbers, f"Maven has no {name}: build the jar first (`make uniffi`)"
-        yield str(numbers[max(numbers)])
+    (jna,) = re.findall(r"<artifactId>jna<.*\n.*", jar.with_suffix(".pom").read_text())
+    (tmp_path / "pom.xml").write_text(KOTLIN_POM.format(boot=boot, jar=jar, jna=jna))
+    monkeypatch.setattr(programs, "LIMIT", 900)
+    # The compiler of Kotlin 1.9 doesn't start on Java 25.
+    java = Path(programs.run(ROOT, "tests/scripts/tools.sh", "jdk", "17").splitlines()[0])
+    maven = ["mvn", "-B", "-q", "-Dkotlin.compiler.daemon=false", "compile"]
+    start = ["org.codehaus.mojo:exec-maven-plugin:3.6.4:exec", f"-Dexec.executable={java}"]
+    options = ["-Dexec.classpathScope=compile", "-Dexec.args=-cp %classpath StartKt"]
+    assert "done" in programs.run(
+        tmp_path, *maven, *start, *options, JAVA_HOME=str(java.parents[1])
+    )
 
 
 def test_c_archive(dist: Path, workdir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -187,6 +205,7 @@ def test_command(dist: Path, workdir: Path, monkeypatch: pytest.MonkeyPatch) -> 
     assert "state     free" in quick_start("sh", "bindings/cli/README.md", workdir)
     share = prefix / "share"
     assert "fencelock run" in (share / "man" / "man1" / "fencelock-run.1").read_text()
+    assert all((share / f"man/man1/fencelock-{page}.1").exists() for page in ("top", "doctor"))
     completions = share / "bash-completion" / "completions" / "fencelock"
     programs.run(workdir, "bash", "-euc", f"source {completions}; complete -p fencelock")
 
