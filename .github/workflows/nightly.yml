@@ -18,6 +18,7 @@ jobs:
       options: --init --shm-size=4g
     steps:
       - uses: actions/checkout@v5
+        with: { persist-credentials: false }
       - uses: ./.github/actions/rust
       # GitHub changes HOME, but Maven keeps using /root.
       - run: |
@@ -35,6 +36,7 @@ jobs:
     timeout-minutes: 15
     steps:
       - uses: actions/checkout@v5
+        with: { persist-credentials: false }
       - uses: ./.github/actions/rust
       - run: |
           python3 -m venv .venv
@@ -46,6 +48,7 @@ jobs:
     timeout-minutes: 15
     steps:
       - uses: actions/checkout@v5
+        with: { persist-credentials: false }
       # The package needs nothing at run time, so this checks its optional peer and its tools.
       - run: npm audit --package-lock-only
         working-directory: bindings/node
@@ -55,14 +58,12 @@ jobs:
     timeout-minutes: 15
     steps:
       - uses: actions/checkout@v5
+        with: { persist-credentials: false }
       - uses: actions/setup-java@v5
         with: { distribution: temurin, java-version: 17 }
-      # The starter is left out: it compiles against the oldest Spring Boot that it supports, whose
-      # advisories would fail every run, but it runs with the versions of the user's application.
-      - run: >-
-          mvn --batch-mode -Pkotlin -pl fencelock,kotlin -am
-          org.cyclonedx:cyclonedx-maven-plugin:2.9.1:makeAggregateBom
-        working-directory: bindings/java
-      - uses: google/osv-scanner-action/osv-scanner-action@v2.3.8
+      # Only Kotlin's jar brings libraries along. The Java jar and the starter compile against the oldest
+      # versions that they support, whose advisories would fail every run, but use those of the application.
+      - run: mvn --batch-mode -f bindings/java/kotlin org.cyclonedx:cyclonedx-maven-plugin:2.9.1:makeBom
+      - uses: google/osv-scanner-action/osv-scanner-action@9a498708959aeaef5ef730655706c5a1df1edbc2 # v2.3.8
         with:
-          scan-args: --lockfile=bindings/java/target/bom.json
+          scan-args: --lockfile=bindings/java/kotlin/target/bom.json

@@ -40,6 +40,7 @@ jobs:
       TARGET: ${{ matrix.target }}
     steps:
       - uses: actions/checkout@v5
+        with: { persist-credentials: false }
       - uses: ./.github/actions/rust
         with:
           key: ${{ matrix.target }}-${{ inputs.profile }}
@@ -67,6 +68,7 @@ jobs:
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v5
+        with: { persist-credentials: false }
       - uses: ./.github/actions/rust
       - uses: actions/setup-java@v5
         with: { distribution: temurin, java-version: 17, cache: maven }
@@ -102,6 +104,7 @@ jobs:
       PLATFORM: ${{ matrix.platform }}
     steps:
       - uses: actions/checkout@v5
+        with: { persist-credentials: false }
       - uses: actions/download-artifact@v5
         with: { name: packages, path: target/packages }
       - uses: actions/setup-python@v6

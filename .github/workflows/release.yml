@@ -10,6 +10,15 @@ permissions:
   contents: read
 
 jobs:
+  check:
+    if: github.ref_type == 'tag'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 5
+    steps:
+      - uses: actions/checkout@v5
+        with: { persist-credentials: false }
+      - run: bindings/release.py check "$GITHUB_REF_NAME"
+
   packages:
     uses: ./.github/workflows/packages.yml
     with:

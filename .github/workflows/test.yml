@@ -15,6 +15,7 @@ jobs:
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v5
+        with: { persist-credentials: false }
       - uses: ./.github/actions/rust
       - uses: actions/setup-java@v5
         with: { distribution: temurin, java-version: 17, cache: maven }
@@ -34,6 +35,7 @@ jobs:
     timeout-minutes: 30
     steps:
       - uses: actions/checkout@v5
+        with: { persist-credentials: false }
       - uses: ./.github/actions/rust
       - run: cargo run --locked -p fencelock-examples --bin flash_sale
 
