@@ -1,7 +1,7 @@
 """Writes the archives of dist.sh. The same files and the same commit give the same bytes.
 
-usage: archive.py tar FOLDER OUT       packs a folder
-       archive.py jar JAR FOLDER OUT   copies a jar, with the native libraries in FOLDER
+usage: archive.py tar FOLDER OUT         packs a folder
+       archive.py jar FOLDER OUT [JAR]   packs a folder, and all of JAR but its native libraries
 
 SOURCE_DATE_EPOCH is the time of all entries, and EFFORT the level of compression.
 """
@@ -30,11 +30,13 @@ def tar(folder: Path, out: Path) -> None:
         archive.add(folder, folder.name, filter=anonymous)
 
 
-def jar(source: Path, folder: Path, out: Path) -> None:
-    with zipfile.ZipFile(source) as old, zipfile.ZipFile(out, "w") as new:
-        for entry in old.infolist():
-            if not entry.filename.endswith((".so", ".dylib", ".dll")):
-                new.writestr(entry, old.read(entry))
+def jar(folder: Path, out: Path, source: Path | None = None) -> None:
+    with zipfile.ZipFile(out, "w") as new:
+        if source:
+            with zipfile.ZipFile(source) as old:
+                for entry in old.infolist():
+                    if not entry.filename.endswith((".so", ".dylib", ".dll")):
+                        new.writestr(entry, old.read(entry))
         for file in sorted(file for file in folder.rglob("*") if file.is_file()):
             entry = zipfile.ZipInfo(file.relative_to(folder).as_posix(), time.gmtime(WHEN)[:6])
             entry.external_attr = 0o644 << 16

@@ -11,6 +11,7 @@ cd "$(dirname "$0")/.."
 
 out=$1
 shift
+[[ $out == target/?* && $out != *..* ]] || { echo "OUT is emptied first, so it must be below target/" >&2 && exit 2; }
 python=.venv/bin
 version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml | head -1)
 # The time in an archive is that of the last commit, so that whoever packs it gets the same bytes.
@@ -99,18 +100,20 @@ echo "== all platforms"
 # For platforms without a wheel: pip builds it there, with Rust.
 "$python/maturin" sdist --manifest-path bindings/python/Cargo.toml --out "$out"
 
+# `private` keeps `npm publish` from publishing the binding's own folder, which has one platform.
 cp -R bindings/node/{LICENSE,README.md,package.json,index.*,lib} "$scratch/node/"
-(cd "$scratch/node" && npm pkg delete scripts napi devDependencies)
+(cd "$scratch/node" && npm pkg delete private scripts napi devDependencies)
 npm pack --silent --pack-destination "$out" "$scratch/node"
 
 # The libraries of all platforms are built already, and archive.py adds them to the jar.
 mvn -B -ntp -q -f bindings/java package ${jars[@]+"${jars[@]}"} -DskipTests -Dcargo.skip
 cp bindings/java/{fencelock,spring-boot-starter}/target/*-"$version"*.jar "$out/"
-# The pom inside each jar names this parent.
 cp bindings/java/pom.xml "$out/fencelock-parent-$version.pom"
+cp bindings/java/fencelock/pom.xml "$out/fencelock-$version.pom"
+cp bindings/java/spring-boot-starter/pom.xml "$out/fencelock-spring-boot-starter-$version.pom"
 add_notices "$scratch/java/META-INF"
 jar=fencelock-$version.jar
-"$python/python" bindings/archive.py jar "bindings/java/fencelock/target/$jar" "$scratch/java" "$out/$jar"
+"$python/python" bindings/archive.py jar "$scratch/java" "$out/$jar" "bindings/java/fencelock/target/$jar"
 
 # `make uniffi` has compiled the classes. They are the same for every build of the library.
 if [[ -d $scratch/kotlin ]]; then
@@ -118,11 +121,17 @@ if [[ -d $scratch/kotlin ]]; then
     cp bindings/java/kotlin/target/fencelock-kotlin-"$version"*.jar "$out/"
     add_notices "$scratch/kotlin/META-INF"
     jar=fencelock-kotlin-$version.jar
-    "$python/python" bindings/archive.py jar "bindings/java/kotlin/target/$jar" "$scratch/kotlin" "$out/$jar"
+    "$python/python" bindings/archive.py jar "$scratch/kotlin" "$out/$jar" "bindings/java/kotlin/target/$jar"
+    cp bindings/java/kotlin/pom.xml "$out/${jar%.jar}.pom"
+    # Maven Central requires this jar, and accepts a README in it. IDEs read Kotlin's comments from the sources.
+    stage bindings/java/README.md "$scratch/javadoc"
+    "$python/python" bindings/archive.py jar "$scratch/javadoc" "$out/${jar%.jar}-javadoc.jar"
 fi
+"$python/python" bindings/release.py bundle "$out"
 
-cargo package --locked --allow-dirty --no-verify -p fencelock -p fencelock-shared -p fencelock-cli
-for crate in fencelock fencelock-shared fencelock-cli; do
+crates=(fencelock fencelock-shared fencelock-metrics fencelock-cli)
+cargo package --locked --allow-dirty --no-verify "${crates[@]/#/--package=}"
+for crate in "${crates[@]}"; do
     cp "${CARGO_TARGET_DIR:-target}/package/$crate-$version.crate" "$out/"
 done
 
@@ -139,8 +148,8 @@ if command -v cargo-cyclonedx >/dev/null; then
 fi
 
 command -v sha256sum >/dev/null || sha256sum() { shasum -a 256 "$@"; }
-(cd "$out" && sha256sum -- * >SHA256SUMS)
+(cd "$out" && sha256sum -- fencelock* >SHA256SUMS)
 echo
-(cd "$out" && for file in *; do
+(cd "$out" && for file in fencelock*; do
     printf '%-84s %8d KiB\n' "$file" "$(($(wc -c <"$file") / 1024))"
 done)

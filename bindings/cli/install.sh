@@ -8,7 +8,7 @@
 set -euo pipefail
 
 built=$1
-prefix=$2
+prefix=${2:?name the folder to install into}
 # shellcheck source=bindings/platform.sh
 source "$(dirname "$0")/../platform.sh" "$built"
 program=fencelock$program_suffix

@@ -15,5 +15,6 @@ rm "$package"/lib/opentelemetry.*
 cp -R "$here"/{README.md,package.json,*.mjs,*.mts,lib} "$package/"
 cp "$module" "$package/fencelock.wasm"
 [[ ! -e $notices ]] || cp "$notices" "$package/"
+(cd "$package" && npm pkg delete private)
 mkdir -p "$out"
 npm pack --silent --pack-destination "$out" "$package"

@@ -7,6 +7,8 @@ import pages
 import pytest
 
 LINK = re.compile(r"\[[^\]]*\]\(([^)\s]+)\)|^\[[^\]]+\]: (\S+)$", re.MULTILINE)
+# The form that bindings/release.py gives to the links of published pages.
+OWN_FILE = re.compile(r"https://\S+/fencelock/blob/v[\d.]+/")
 TEST = re.compile(r"\bg\d+_(?:g\d+_)*[a-z]\w+|\b\w+_keeps_its_promises\b")
 
 
@@ -16,7 +18,9 @@ def test_links_lead_somewhere(page: str) -> None:
     for targets in LINK.findall(pages.prose(page)):
         target = "".join(targets)
         folder = (pages.ROOT / page).parent
-        if re.match(r"[a-z]+:", target):
+        if own := OWN_FILE.match(target):
+            folder, target = pages.ROOT, target[own.end() :]
+        elif re.match(r"[a-z]+:", target):
             continue
         file, _, anchor = target.partition("#")
         path = folder / file if file else pages.ROOT / page

@@ -99,7 +99,9 @@ def test_licences_of_what_is_linked_in_come_along(dist: Path) -> None:
         assert b'package_name = "aws-config"' in notices
 
 
-@pytest.mark.parametrize("crate", ["fencelock", "fencelock-shared", "fencelock-cli"])
+@pytest.mark.parametrize(
+    "crate", ["fencelock", "fencelock-shared", "fencelock-metrics", "fencelock-cli"]
+)
 def test_crates_have_what_they_need_and_no_path_of_ours(dist: Path, crate: str) -> None:
     contents = files(one(dist, f"{crate}-[0-9]*.crate"))
     (manifest,) = [c for name, c in contents.items() if name.endswith("/Cargo.toml")]
@@ -114,7 +116,7 @@ def test_checksums_name_every_file(dist: Path) -> None:
         ["sha256sum", "--check", "--strict", "--quiet", "SHA256SUMS"], cwd=dist, check=True
     )
     listed = {line.split()[1] for line in (dist / "SHA256SUMS").read_text().splitlines()}
-    assert listed == {file.name for file in dist.iterdir()} - {"SHA256SUMS"}
+    assert listed == {file.name for file in dist.iterdir()} - {"SHA256SUMS", "central"}
 
 
 def bills(dist: Path) -> dict[str, str]:
