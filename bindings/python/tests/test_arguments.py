@@ -2,6 +2,7 @@
 
 import math
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -188,3 +189,33 @@ def test_g10_a_password_argument_never_shows() -> None:
 def test_g10_an_option_of_other_locks_names_its_replacement(option: str) -> None:
     with pytest.raises(TypeError, match=f"'{option}'\\. .*`"):
         fencelock.connect("memory:").lock("a", **{option: True})  # type: ignore[arg-type]
+
+
+@pytest.mark.parametrize("method", ["acquire", "acquire_async"])
+def test_g10_an_acquire_names_the_replacement_of_blocking_timeout(method: str) -> None:
+    lock = fencelock.connect("memory:").lock("a")
+    with pytest.raises(TypeError, match=rf"{method}\(\).*'blocking_timeout'\. .*`timeout`"):
+        getattr(lock, method)(blocking=False, blocking_timeout=5)
+    with pytest.raises(TypeError, match=r"unexpected keyword argument 'token'$"):
+        getattr(lock, method)(token="a")
+    assert not lock.locked()
+
+
+@pytest.mark.parametrize("kind", ["Client", "Lock", "Lease", "Lost", "Transaction"])
+def test_g10_a_constructor_names_connect(kind: str) -> None:
+    create, client = getattr(fencelock, kind), fencelock.connect("memory:")
+    for args in (), ("memory:",), (client, "a"), (client.lock("a"), object()):
+        for options in {}, {"url": "memory:", "timeout": 5}:
+            with pytest.raises(TypeError, match=rf"{kind} .*`fencelock\.connect\(url\)"):
+                create(*args, **options)
+
+
+@pytest.mark.parametrize("option", ["password_file", "tls_ca", "tls_cert", "tls_key"])
+def test_g10_a_file_may_be_a_path(option: str, tmp_path: Path) -> None:
+    def error(file: object) -> str:
+        options: Any = {option: file}
+        with pytest.raises(fencelock.FencelockError) as raised:
+            fencelock.connect("rediss://127.0.0.1:1/", **options)
+        return str(raised.value)
+
+    assert error(tmp_path / "missing") == error(f"{tmp_path}/missing")

@@ -123,3 +123,19 @@ def test_the_package_has_no_import_cycle_and_few_modules_know_the_fence() -> Non
         file.relative_to(root).as_posix() for file in graph.keys() - fence if graph[file] & fence
     }
     assert users == {"__init__.py", "_transactional.py", "django/__init__.py"}
+
+
+def test_the_integrations_need_no_import_of_their_own() -> None:
+    code = """
+import sys, fencelock
+assert not {"django", "opentelemetry", "prometheus_client", "sqlalchemy"} & sys.modules.keys()
+client = fencelock.connect("memory:")
+fencelock.prometheus.register(client)
+fencelock.opentelemetry.instrument(client)
+assert fencelock.django.atomic and fencelock.sqlalchemy.__doc__
+"""
+    subprocess.run([sys.executable, "-c", code], check=True)
+
+
+def test_the_types_of_connect_are_exported() -> None:
+    assert "RedisClient" in fencelock.__all__

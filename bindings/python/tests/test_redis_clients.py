@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
-from unittest.mock import MagicMock
+from unittest.mock import MagicMock, patch
 from urllib.parse import parse_qsl, urlsplit
 
 import fakeredis
@@ -166,3 +166,26 @@ def test_g10_a_fake_never_leads_to_a_real_server() -> None:
         fencelock.connect(fakeredis.FakeRedis(), lazy=True)
     with pytest.raises(TypeError, match="memory:"):
         fencelock.connect(MagicMock(), lazy=True)
+
+
+@contextmanager
+def broker_client(url: str, **options: Any) -> Iterator[Any]:
+    """Yields the Redis client of Celery's broker, which wraps the class of its connections."""
+    kombu = importlib.import_module("kombu")
+    with patch("redis.Redis.ping"), kombu.Connection(url, **options) as connection:
+        yield connection.default_channel.client
+
+
+@pytest.mark.parametrize("url", ["redis://:a@host:1/2", "rediss://:a@host:1/2"])
+def test_g10_the_client_of_celerys_broker_keeps_its_settings(url: str) -> None:
+    tls = {"ssl_cert_reqs": ssl.CERT_REQUIRED} if url.startswith("rediss") else None
+    with broker_client(url, ssl=tls) as server:
+        assert translate(server, {}) == translate(redis.from_url(url), {})
+
+
+def test_g1_the_key_prefix_of_celerys_broker_is_never_dropped() -> None:
+    with broker_client("redis://host", transport_options={"global_keyprefix": "shop:"}) as server:
+        with pytest.raises(InvalidArgument, match=r"global_keyprefix.*prefix='shop:'"):
+            translate(server, {"prefix": ""})
+        assert translate(server, {"prefix": "shop:"})[1] == {"prefix": "shop:"}
+        assert translate(server, {})[1] == {}

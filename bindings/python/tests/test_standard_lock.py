@@ -175,3 +175,13 @@ def test_each_time_may_be_a_timedelta() -> None:
             assert lease.remaining > 3600 and not lease.lost.wait(zero)
         with pytest.raises(InvalidArgument, match="100 ms to 24 h"):
             client.lock("a", ttl=-hour)
+
+
+def test_g1_a_dispatcher_gets_a_new_permit_each_time(client: Client, name: str) -> None:
+    lock = client.lock(name, limit=2)
+    first, second = lock.acquire(), lock.acquire()
+    assert first.token != second.token and lock.try_acquire() is None
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(first.release).result()
+    with lock.acquire(timeout=HANG_TIMEOUT), second:
+        assert lock.try_acquire() is None

@@ -7,11 +7,12 @@
 The same lock works with asyncio: ``async with client.lock("orders/42") as lease``.
 """
 
+import importlib as _importlib
 from typing import TYPE_CHECKING
 
 # The native module needs `_callbacks`, even when a first import is no longer possible.
 from . import _callbacks  # noqa: F401
-from ._client import Client, ClientOptions, LockOptions, connect, connect_async
+from ._client import Client, ClientOptions, LockOptions, RedisClient, connect, connect_async
 from ._errors import (
     AuthFailed,
     Cancelled,
@@ -48,7 +49,9 @@ if TYPE_CHECKING:
 else:
 
     def __getattr__(name: str) -> object:
-        """Imports the fence on first use."""
+        """Imports the fence and the integrations on first use."""
+        if name in ("django", "opentelemetry", "prometheus", "sqlalchemy"):
+            return _importlib.import_module(f"{__name__}.{name}")
         if name not in ("Adapter", "AsyncAdapter", "Transaction", "current_lease"):
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
         from .fence import adapter, transaction
@@ -82,6 +85,7 @@ __all__ = [
     "LockTimeout",
     "Lost",
     "NotOwner",
+    "RedisClient",
     "Stats",
     "Transaction",
     "Transactional",

@@ -22,8 +22,11 @@ def current_owner() -> object:
     loop = asyncio._get_running_loop()
     task = None if loop is None else asyncio.current_task(loop)
     owner = task or _greenlet()
-    if owner is not None:
-        return owner
+    return current_thread() if owner is None else owner
+
+
+def current_thread() -> object:
+    """Returns an object that identifies this thread, and is collected when the thread ends."""
     return vars(_this_thread).setdefault("identity", _ThreadIdentity())
 
 

@@ -1,6 +1,7 @@
 """The connections to one backend."""
 
 import builtins
+import os
 from collections.abc import Coroutine, Iterable
 from datetime import timedelta
 from typing import Any, Literal, Protocol, TypedDict
@@ -8,6 +9,7 @@ from weakref import WeakKeyDictionary
 
 from . import _exit, _native
 from ._aio import no_op, run, run_uncancellable
+from ._arguments import check_option_names, internal_init
 from ._caller import active_trace
 from ._hold import Owned
 from ._info import Guarantee, LockInfo, Stats, from_json
@@ -37,10 +39,10 @@ class ClientOptions(TypedDict, total=False):
     node_layout: str | None
     username: str | None
     password: str | None
-    password_file: str | None
-    tls_ca: str | None
-    tls_cert: str | None
-    tls_key: str | None
+    password_file: str | os.PathLike[str] | None
+    tls_ca: str | os.PathLike[str] | None
+    tls_cert: str | os.PathLike[str] | None
+    tls_key: str | os.PathLike[str] | None
     sentinel_user: str | None
     sentinel_password: str | None
 
@@ -110,27 +112,15 @@ async def connect_async(
 
 
 def _connect_call(url: str | RedisClient | None, options: ClientOptions) -> _native.Call:
-    given = _check_option_names("connect", options, ClientOptions)
+    given = check_option_names("connect", options, ClientOptions.__annotations__)
+    for name in "password_file", "tls_ca", "tls_cert", "tls_key":
+        if isinstance(given.get(name), os.PathLike):
+            given[name] = os.fspath(given[name])
     if url is not None and not isinstance(url, str):
         from ._redis_client import translate  # it needs `ssl`, which some Pythons lack
 
         url, given = translate(url, given)
     return _native.Client.connect(url, given)
-
-
-_HINTS = {
-    "blocking": ". Use `lock.acquire(blocking=False)`",
-    "blocking_timeout": ". Here, `timeout` limits the wait, and redis-py's `timeout` is `max_hold`",
-    "skip_if_locked": ". Decorate with `@client.lock(name).skip_if_locked`",
-}
-
-
-def _check_option_names(function: str, options: Any, allowed: Any) -> dict[str, Any]:
-    """Rejects an option that the function doesn't have, as Python does."""
-    for name in options.keys() - allowed.__annotations__.keys():
-        fix = _HINTS.get(name, "")
-        raise TypeError(f"{function}() got an unexpected keyword argument {name!r}{fix}")
-    return dict(options)
 
 
 class Client:
@@ -142,6 +132,7 @@ class Client:
     As a context manager (``with`` or ``async with``), the client closes itself on exit.
     """
 
+    @internal_init(_native.Client, "fencelock.connect(url)")
     def __init__(self, native: _native.Client) -> None:
         self._native = native
         self._holds: WeakKeyDictionary[object, Owned] = WeakKeyDictionary()
@@ -174,7 +165,8 @@ class Client:
 
         Raises InvalidArgument, or Unsupported if the backend lacks an option.
         """
-        return Lock(self._native, [name], _check_option_names("lock", options, LockOptions))
+        given = check_option_names("lock", options, LockOptions.__annotations__)
+        return Lock(self._native, [name], given)
 
     def lock_all(self, names: Iterable[str], **options: Unpack[LockOptions]) -> Lock:
         """Creates a lock over several names, which it acquires together or not at all.
@@ -185,7 +177,7 @@ class Client:
         """
         if isinstance(names, str):
             raise TypeError("names must be several strings, not one")
-        given = _check_option_names("lock_all", options, LockOptions)
+        given = check_option_names("lock_all", options, LockOptions.__annotations__)
         return Lock(self._native, list(names), given)
 
     def rlock(self, name: str, **options: Unpack[LockOptions]) -> Lock:
@@ -194,13 +186,14 @@ class Client:
         It takes the options of ``lock``. The owner may acquire it again, also through another
         ``rlock`` of this client and name, and must release it as many times. Each acquire returns a
         lease that releases exactly that hold. An owner with a shared lease can't acquire an
-        exclusive one, and gets InvalidArgument.
+        exclusive one, and gets InvalidArgument. With a ``limit``, the owner re-enters its one
+        permit, so use ``lock`` if you hand permits to workers.
 
         After a loss, releasing a hold raises LockLost. So does an acquire, until the lease's blocks
         have ended and the owner has seen the loss, for example through ``held`` or a LockLost.
         With ``renew=False``, the owner can always acquire the lock again.
         """
-        given = _check_option_names("rlock", options, LockOptions)
+        given = check_option_names("rlock", options, LockOptions.__annotations__)
         return Lock(self._native, [name], given, self._holds)
 
     def resume(self, detached: str) -> Lease:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from . import _native
 from ._aio import bridge, no_op, register_lease, run, run_uncancellable, running_loop
+from ._arguments import internal_init
 from ._enclosing import enter_block
 from ._errors import Closed, FencelockError, Forked, LockLost, Unavailable
 from ._exit_guard import guarded_exit, pending_exit
@@ -31,6 +32,7 @@ class Lost:
 
     __slots__ = ("_name", "_on_report", "_watch")
 
+    @internal_init(_native.Lease, "fencelock.connect(url).lock(name).acquire().lost")
     def __init__(self, native: _native.Lease, on_report: Callable[[], None] = lambda: None) -> None:
         self._on_report = on_report
         # An object that only watches a lease must not keep the lease alive.
@@ -80,6 +82,7 @@ class Lease(Transactional):
     write.
     """
 
+    @internal_init(_native.Lease, "fencelock.connect(url).lock(name).acquire()")
     def __init__(self, native: _native.Lease, client: object, limit: float = 1) -> None:
         self._client = client
         self._limit = limit

@@ -13,6 +13,7 @@ from weakref import WeakKeyDictionary
 
 from . import _exit, _native
 from ._aio import run, used_by_running_loop
+from ._arguments import check_option_names, internal_init
 from ._caller import active_trace, current_owner, link
 from ._enclosing import check_no_self_wait
 from ._errors import InvalidArgument, LockTimeout, NotOwner
@@ -20,6 +21,7 @@ from ._exit_guard import guarded_exit, pending_exit
 from ._hold import DETACHED, Hold, Owned
 from ._info import LockInfo, from_json
 from ._lease import Lease, wait_for_lease
+from ._task_leases import TaskLeases
 from ._template import NameTemplate
 from ._transactional import Transactional
 from ._wait import LOCK_TIMEOUT, Timeout, wait
@@ -55,6 +57,7 @@ class Lock(Transactional):
     raises ``LockLost``.
     """
 
+    @internal_init(_native.Client, "fencelock.connect(url).lock(name)")
     def __init__(
         self,
         client: _native.Client,
@@ -74,6 +77,7 @@ class Lock(Transactional):
         # The open blocks, each with the task or thread that entered it. Two threads that share a
         # lock object must never release each other's lease.
         self._open: list[tuple[object, Lease]] = []
+        self._task_leases = TaskLeases(self._name)
 
     @property
     def name(self) -> str:
@@ -91,7 +95,7 @@ class Lock(Transactional):
     def acquire(self, blocking: bool, timeout: Timeout = ...) -> Lease | Literal[False]: ...
 
     def acquire(
-        self, blocking: bool | None = None, timeout: Timeout = LOCK_TIMEOUT
+        self, blocking: bool | None = None, timeout: Timeout = LOCK_TIMEOUT, **unknown: object
     ) -> Lease | Literal[False]:
         """Waits for the lock and returns the lease. The wait releases the GIL, and Ctrl-C ends it.
 
@@ -111,10 +115,18 @@ class Lock(Transactional):
         blocks the event loop, and raises InvalidArgument instead of waiting for a task of that
         loop.
         """
-        owner, timeout = current_owner(), self._check_timeout(blocking, timeout)
+        owner = self._acquirer()
+        check_option_names("acquire", unknown)
+        timeout = self._check_timeout(blocking, timeout)
         if blocking is False:
             return self.try_acquire() or False
         return self._reenter(owner) or self._wait(owner, timeout)
+
+    def _acquirer(self) -> object:
+        """Returns the current task or thread, and records that it tries to acquire the lock."""
+        owner = current_owner()
+        self._task_leases.acquirers.add(owner)
+        return owner
 
     def _wait(self, owner: object, timeout: Timeout) -> Lease:
         call = self._acquire_call(timeout)
@@ -142,16 +154,18 @@ class Lock(Transactional):
     # This can't be an `async def`. Up to Python 3.11, `wait_for` runs a coroutine in a new task,
     # and that task would own the lock.
     def acquire_async(
-        self, blocking: bool | None = None, timeout: Timeout = LOCK_TIMEOUT
+        self, blocking: bool | None = None, timeout: Timeout = LOCK_TIMEOUT, **unknown: object
     ) -> Coroutine[Any, Any, Lease | Literal[False]]:
         """``acquire`` for asyncio. The owner is the task that calls it.
 
         It never blocks the loop, and a cancelled call leaves nothing behind.
         """
+        owner = self._acquirer()
+        check_option_names("acquire_async", unknown)
         timeout = self._check_timeout(blocking, timeout)
         if blocking is False:
-            return self._try_acquire_async(current_owner(), False)
-        return self._acquire_async(current_owner(), timeout)
+            return self._try_acquire_async(owner, False)
+        return self._acquire_async(owner, timeout)
 
     async def _acquire_async(self, owner: object, timeout: Timeout) -> Lease:
         if hold := self._reenter(owner):
@@ -180,7 +194,7 @@ class Lock(Transactional):
 
         It never queues, and raises the same errors as ``acquire``, except LockTimeout.
         """
-        owner = current_owner()
+        owner = self._acquirer()
         if self._is_upgrade(self._latest_hold(owner)):
             return None
         return self._reenter(owner) or wait_for_lease(
@@ -189,7 +203,7 @@ class Lock(Transactional):
 
     def try_acquire_async(self) -> Coroutine[Any, Any, Lease | None]:
         """``try_acquire`` for asyncio. Cancel-safe. The owner is the task that calls it."""
-        return self._try_acquire_async(current_owner(), None)
+        return self._try_acquire_async(self._acquirer(), None)
 
     async def _try_acquire_async(self, owner: object, busy: Result) -> Lease | Result:
         if self._is_upgrade(self._latest_hold(owner)):
@@ -219,6 +233,8 @@ class Lock(Transactional):
         else:
             lease = Lease(native, self._client, self._limit)
         owned[self._name] = [*leases, lease]
+        if self._limit == 1:
+            self._task_leases.add(owner, lease)
         return lease
 
     def _reenter(self, owner: object) -> Hold | None:
@@ -260,8 +276,12 @@ class Lock(Transactional):
     def release(self) -> None:
         """Undoes the latest acquire of the current task or thread.
 
-        Raises NotOwner, a RuntimeError, if there is none. To release from another task or thread,
-        use the lease. The other errors are those of ``Lease.release``.
+        It also releases the lease of a task that has ended, such as an earlier cell of a notebook.
+        That must be the only lease of this object, exclusive, outside a block and from this thread,
+        and the caller must never have tried to acquire the lock.
+
+        Otherwise it raises NotOwner, a RuntimeError, so use the lease to release from another task
+        or thread. The other errors are those of ``Lease.release``.
         """
         self._lease_to_release().release()
 
@@ -272,12 +292,21 @@ class Lock(Transactional):
     def _lease_to_release(self) -> Lease:
         leases = self._unreleased(current_owner())
         if not leases:
+            if lease := self._lease_of_ended_task():
+                return lease
             raise NotOwner(
                 f'lock "{self._name}": this task or thread does not hold it through this object. '
                 "To release it elsewhere, keep the result of acquire(), and call its release()"
             )
         leases[-1]._released_depth = len(leases)
         return leases[-1]
+
+    def _lease_of_ended_task(self) -> Lease | None:
+        # `keyrefs` makes a copy, because other threads may change the table meanwhile.
+        owners = [owner for ref in self._leases.keyrefs() if (owner := ref()) is not None]
+        others = [lease for owner in owners for lease in self._unreleased(owner)]
+        lease = None if self._open else self._task_leases.releasable(current_owner(), others)
+        return None if isinstance(lease, Hold) and len(lease._open_holds()) > 1 else lease
 
     def locked(self) -> bool:
         """Returns True unless the lock is free. The result may be out of date when you read it."""

@@ -22,6 +22,9 @@ def translate(client: Any, options: dict[str, Any]) -> tuple[str, dict[str, Any]
         if given.get(name) == "":  # counts as not set, as it does next to a URL
             del given[name]
     settings, pool = _settings(client), getattr(client, "connection_pool", None)
+    prefix = getattr(client, "global_keyprefix", None)  # Celery's broker adds it to each key
+    if prefix and given.get("prefix") == "":
+        _reject("global_keyprefix", f"To share keys with its locks, pass `prefix={prefix!r}`")
     scheme, query, files = tls = _tls(settings, given)
     copied = files | _login(settings, given, "username", "password", "password_file")
     if hasattr(client, "nodes_manager"):
@@ -55,9 +58,15 @@ def _settings(client: Any) -> dict[str, Any]:
         )
     settings = dict(found)
     if kind := getattr(pool, "connection_class", None) or settings.get("connection_class"):
+        # Celery's broker wraps the class, only to notice a disconnect.
+        if kind.__module__ == "kombu.transport.redis":
+            kind = kind.__base__
         # Another class may add TLS or ignore the address, where a real server may be running.
         if kind.__module__.partition(".")[0] not in ("redis", "valkey"):
-            _reject(f"connection class {kind.__name__}", 'Pass a URL, or "memory:" in a test')
+            _reject(
+                f"connection class {kind.__module__}.{kind.__name__}",
+                'Pass a URL, or "memory:" in a test',
+            )
         settings["ssl"] = settings.get("ssl") or "SSL" in kind.__name__
     if hasattr(client, "nodes_manager"):  # a cluster wraps the user's function in its own
         settings["valkey_connect_func"] = None

@@ -151,4 +151,4 @@ class Transactional:
 
         rest: dict[str, Any] = dict(options)
         refresh, unfenced = rest.pop("refresh", True), tuple(rest.pop("unfenced", ()))
-        return Transaction(self, lambda: target_for(target, refresh, unfenced), **rest)
+        return Transaction(lambda: target_for(target, refresh, unfenced), self, **rest)

@@ -59,4 +59,4 @@ def atomic(
     from ..fence.transaction import Transaction
 
     alias = using or DEFAULT_DB_ALIAS
-    return Transaction(lock, lambda: DjangoTarget(alias), timeout=timeout, evict_stale=evict_stale)
+    return Transaction(lambda: DjangoTarget(alias), lock, timeout=timeout, evict_stale=evict_stale)

@@ -7,11 +7,12 @@ import functools
 import inspect
 from collections.abc import Callable
 from contextlib import suppress
-from types import TracebackType
+from types import FunctionType, TracebackType
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, cast
 
 from .. import _native
 from .._aio import running_loop
+from .._arguments import internal_init
 from .._errors import InvalidArgument
 from .._exit_guard import guarded_exit, pending_exit
 from .._wait import LOCK_TIMEOUT, Timeout, UseLockTimeout
@@ -45,10 +46,11 @@ class Transaction(Generic[Value_co]):
     threads and tasks can share this object.
     """
 
+    @internal_init(FunctionType, "fencelock.connect(url).lock(name).transaction(target)")
     def __init__(
         self,
-        source: Any,
         find_target: Callable[[], Target],
+        source: Any,
         *,
         timeout: Timeout = LOCK_TIMEOUT,
         evict_stale: bool = False,
