@@ -64,4 +64,24 @@ function options(given, known) {
   return read
 }
 
-module.exports = { text, number, count, countOrAuto, flag, oneOf, signal, options, wrongType }
+/** The first argument of each constructor, which only this package can pass. */
+const INTERNAL = Symbol('internal')
+
+function internal(key, kind, fix) {
+  if (key === INTERNAL) return
+  throw new InvalidArgumentError(`a ${kind} can't be created directly: write \`${fix}\``)
+}
+
+module.exports = {
+  INTERNAL,
+  internal,
+  text,
+  number,
+  count,
+  countOrAuto,
+  flag,
+  oneOf,
+  signal,
+  options,
+  wrongType,
+}

@@ -44,12 +44,15 @@ const CLOSE_OPTIONS = { force: check.flag }
 
 async function connect(url, options) {
   const given = connectArguments(url, options)
-  return new Client(await call(() => native.connect(bridge(), false, ...given)))
+  return new Client(check.INTERNAL, await call(() => native.connect(bridge(), false, ...given)))
 }
 
 function connectSync(url, options) {
   const given = connectArguments(url, options)
-  return new Client(callSync(() => native.connect(bridge(), true, ...given)))
+  return new Client(
+    check.INTERNAL,
+    callSync(() => native.connect(bridge(), true, ...given)),
+  )
 }
 
 function connectArguments(url, options) {
@@ -75,7 +78,8 @@ function throwUnlessClosed(error) {
 class Client {
   #native
 
-  constructor(native) {
+  constructor(key, native) {
+    check.internal(key, 'Client', 'await connect(url)')
     this.#native = native
   }
 
@@ -94,13 +98,13 @@ class Client {
   #lock(names, options) {
     const given = check.options(options, LOCK_OPTIONS)
     const native = callSync(() => this.#native.lock(names, asTexts(given)))
-    return new Lock(native, this, names, given)
+    return new Lock(check.INTERNAL, native, this, names, given)
   }
 
   async resume(detached) {
     check.text(detached, 'the detached lease')
     const native = await call(() => this.#native.resume(bridge(), detached, activeTrace()))
-    return new Lease(native, this)
+    return new Lease(check.INTERNAL, native, this)
   }
 
   async inspect(name) {

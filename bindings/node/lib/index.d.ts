@@ -298,8 +298,9 @@ export class Lock {
   /**
    * Runs `body` with the lock held, then releases the lock. Returns the result of `body`.
    *
-   * If the lease was lost, the call rejects with LockLostError. If `body` threw an error too, the
-   * call rejects with that error, and the loss is its last `cause`.
+   * If the lease was lost, the call rejects with LockLostError, also if `body` threw an error that
+   * has the loss among its causes, such as an AbortError from {@link Lease.signal}. After any other
+   * error of `body`, the call rejects with that error, and the loss is its last `cause`.
    *
    * If the backend doesn't reply to the release, fencelock only emits a warning, and retries in the
    * background until the deadline.
@@ -324,6 +325,7 @@ export class Lock {
    *
    * Rejects with the errors of {@link acquire}, of `body` and of your driver, and with these:
    *
+   * - LockLostError if the loss of the lease has caused the error of `body`, as in {@link using}
    * - UnfencedError if the transaction ended or failed inside the body, or on a replica
    * - UnsupportedError if the table is missing
    * - InvalidArgumentError if the transaction could read data that is older than the lock

@@ -3,7 +3,13 @@
 const { inspect } = require('node:util')
 const check = require('./arguments.js')
 const { bridge, call, callSync, completion, warn } = require('./calls.js')
-const { ClosedError, ForkedError, LockLostError, UnavailableError } = require('./errors.js')
+const {
+  ClosedError,
+  FencelockError,
+  ForkedError,
+  LockLostError,
+  UnavailableError,
+} = require('./errors.js')
 
 /** Returns a lease as a source of leases. fence/index.js describes the members. */
 let leaseSource
@@ -21,7 +27,8 @@ class Lease {
     releaseAfterBlock = (lease) => call(() => lease.#native.release(bridge(), false, true))
   }
 
-  constructor(native, client) {
+  constructor(key, native, client) {
+    check.internal(key, 'Lease', 'await (await connect(url)).lock(name).acquire()')
     this.#native = native
     this.#client = client
   }
@@ -188,13 +195,32 @@ async function using(lease, body) {
   let result
   try {
     result = await body(lease)
-  } catch (error) {
+  } catch (thrown) {
+    const error = errorOfBody(thrown, [lease])
     attachLoss(error, await releaseAtEnd(lease))
     throw error
   }
   const error = await releaseAtEnd(lease)
   if (error !== undefined) throw error
   return result
+}
+
+/** The losses that `attachLoss` has made the cause of an error that they didn't cause. */
+const attached = new WeakSet()
+
+/**
+ * Returns the loss if it has caused the error of a body, and otherwise that error. Node's own APIs
+ * wrap the reason of a signal in an AbortError. Another error of fencelock always counts itself.
+ */
+function errorOfBody(thrown, leases) {
+  if (!leases.some((lease) => lease.lost)) return thrown
+  const seen = new Set()
+  let error = thrown
+  while (error?.cause && !(error instanceof FencelockError) && !seen.has(error)) {
+    seen.add(error)
+    error = error.cause
+  }
+  return error instanceof LockLostError && !attached.has(error) ? error : thrown
 }
 
 /** Attaches a loss to the error of the body, as its last cause. */
@@ -210,7 +236,8 @@ function attachLoss(thrown, loss) {
   }
   if (last instanceof Error && last.cause === undefined && Object.isExtensible(last)) {
     Object.defineProperty(last, 'cause', { value: loss, writable: true, configurable: true })
+    attached.add(loss)
   }
 }
 
-module.exports = { Lease, leaseSource, releaseOrWarn, using }
+module.exports = { Lease, errorOfBody, leaseSource, releaseOrWarn, using }

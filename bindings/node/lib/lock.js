@@ -18,7 +18,8 @@ class Lock {
   #names
   #options
 
-  constructor(native, client, names, options) {
+  constructor(key, native, client, names, options) {
+    check.internal(key, 'Lock', '(await connect(url)).lock(name)')
     this.#native = native
     this.#client = client
     this.#names = names
@@ -32,7 +33,7 @@ class Lock {
   async acquire(options) {
     const { timeout, signal } = check.options(options, ACQUIRE_OPTIONS)
     if (signal !== undefined) return this.#acquireUnless(timeout, signal)
-    return new Lease(await this.#acquireNative(timeout), this.#client)
+    return new Lease(check.INTERNAL, await this.#acquireNative(timeout), this.#client)
   }
 
   async #acquireNative(timeout, cancel) {
@@ -61,12 +62,12 @@ class Lock {
       lease.abandon()
       throw signal.reason
     }
-    return new Lease(lease, this.#client)
+    return new Lease(check.INTERNAL, lease, this.#client)
   }
 
   async tryAcquire() {
     const lease = await call(() => this.#native.tryAcquire(bridge(), false, activeTrace()))
-    return lease === null ? null : new Lease(lease, this.#client)
+    return lease === null ? null : new Lease(check.INTERNAL, lease, this.#client)
   }
 
   acquireSync(options) {
@@ -74,12 +75,12 @@ class Lock {
     const trace = activeTrace()
     const lease = callSync(() => this.#native.acquire(bridge(), true, timeout, undefined, trace))
     link(lease)
-    return new Lease(lease, this.#client)
+    return new Lease(check.INTERNAL, lease, this.#client)
   }
 
   tryAcquireSync() {
     const lease = callSync(() => this.#native.tryAcquire(bridge(), true, activeTrace()))
-    return lease === null ? null : new Lease(lease, this.#client)
+    return lease === null ? null : new Lease(check.INTERNAL, lease, this.#client)
   }
 
   async using(body, options) {

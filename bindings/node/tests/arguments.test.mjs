@@ -104,3 +104,13 @@ test('g10 an invalid argument wins over an aborted signal', async () => {
   await assert.rejects(client.lock('a').acquire({ timeout: -1, signal }), invalid('timeout'))
   await client.close()
 })
+
+test('g10 a constructor names connect', async () => {
+  const client = await connect('memory:')
+  for (const Kind of [fencelock.Client, fencelock.Lock, fencelock.Lease]) {
+    for (const args of [[], ['memory:'], [{ url: 'memory:' }], [client, 'a'], [client.lock('a')]]) {
+      assert.throws(() => new Kind(...args), invalid(Kind.name, 'connect(url)'))
+    }
+  }
+  await client.close()
+})

@@ -2,8 +2,15 @@
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
+import { setTimeout as sleep } from 'node:timers/promises'
 import ts from 'typescript'
-import { connect, LockLostError, LockTimeoutError, UnavailableError } from '../index.mjs'
+import {
+  connect,
+  LockLostError,
+  LockTimeoutError,
+  UnavailableError,
+  UnfencedError,
+} from '../index.mjs'
 import {
   BACKENDS,
   HANG_TIMEOUT,
@@ -110,6 +117,54 @@ test('g2 of two nested blocks whose leases are lost, the outer loss is attached 
     assert.ok(reason instanceof LockLostError)
     assert.match(reason.message, /"inner"/)
     assert.match(reason.cause.message, /"outer"/)
+  })
+})
+
+test('g2 a body that failed because of the loss rejects with the loss', async () => {
+  await using_('memory:', async (client) => {
+    const wait = ({ signal }) => sleep(HANG_TIMEOUT, null, { signal })
+    const wrap = (cause) => fail(new Error('mine', { cause }))
+    for (const work of [
+      wait,
+      (lease) => wait(lease).catch(wrap),
+      (lease) => client.lock('inner').using(() => wait(lease)),
+    ]) {
+      let signal
+      const body = (lease) => {
+        signal = lease.signal
+        return work(lease)
+      }
+      await assert.rejects(client.lock('a', SHORT).using(body), (error) => error === signal.reason)
+    }
+    const checking = (lease) =>
+      lost(lease)
+        .then(() => lease.check())
+        .catch(wrap)
+    await assert.rejects(client.lock('a', SHORT).using(checking), LockLostError)
+  })
+})
+
+test('g2 a loss hides no error that has another reason', async () => {
+  await using_('memory:', async (client) => {
+    const [outer, inner] = [client.lock('outer', SHORT), client.lock('inner', SHORT)]
+    const foreign = new Error('mine', { cause: new LockLostError('another lock') })
+    const held = client.lock('a').using(() => fail(foreign))
+    await assert.rejects(held, (error) => error === foreign)
+
+    const mine = new Error('mine')
+    const both = (one) =>
+      inner.using((two) => Promise.all([one, two].map(lost)).then(() => fail(mine)))
+    await assert.rejects(outer.using(both), (error) => error === mine)
+
+    const signal = AbortSignal.abort()
+    const aborted = (lease) => lost(lease).then(() => sleep(1, null, { signal }))
+    await assert.rejects(outer.using(aborted), { name: 'AbortError' })
+
+    const unfenced = async (lease) => {
+      await lost(lease)
+      throw new UnfencedError('do not retry', { cause: lease.signal.reason })
+    }
+    await assert.rejects(outer.using(unfenced), UnfencedError)
   })
 })
 

@@ -17,7 +17,7 @@ import {
   SELL,
   shop,
 } from './databases.mjs'
-import { Program, SLOW, serverUrl, test, waitUntil } from './support.mjs'
+import { HANG_TIMEOUT, Program, SLOW, serverUrl, test, waitUntil } from './support.mjs'
 
 /** Checks that the lock is free at once. */
 async function assertReleased(lock) {
@@ -44,6 +44,19 @@ onEachDatabase('a body that throws writes nothing', async ({ pool, lock, sold })
   await assert.rejects(lock.transaction(pool, body), RangeError)
   assert.equal(await sold(), 0)
   await assertReleased(lock)
+})
+
+onEachDatabase('g2: a body that the loss has aborted rejects with the loss', async (found) => {
+  const { pool, client, lock, sold } = found
+  const body = async (connection, lease) => {
+    await connection.query(SELL)
+    await client.forceRelease(lock.name)
+    await lease.renew().catch(() => {})
+    await sleep(HANG_TIMEOUT, null, { signal: lease.signal })
+  }
+  await assert.rejects(lock.transaction(pool, body), LockLostError)
+  await assert.rejects((await lock.acquire()).transaction(pool, body), LockLostError)
+  assert.equal(await sold(), 0)
 })
 
 onEachDatabase('several transactions under one lease', async ({ pool, lock, sold }) => {

@@ -116,6 +116,29 @@ def test_a_leader_that_loses_its_lock_stops_and_campaigns_again(
     service.wait_for("begin", pieces + 1)
 
 
+NODE_UNTIL_ABORTED = """
+import './steps.mjs'
+
+globalThis.takeOneUnit = async ({ signal }) => {
+  const { setTimeout } = await import('node:timers/promises')
+  report('begin')
+  await setTimeout(600_000, null, { signal })
+}
+"""
+
+
+def test_a_node_leader_campaigns_again_after_the_loss_has_aborted_its_work(
+    service: Service,
+) -> None:
+    programs.link_node_package(service.folder)
+    service.write("page.mjs", NODE_UNTIL_ABORTED, pages.code(JOBS, "js", "Leader election"))
+    leader = service.start("node", "page.mjs")
+    service.wait_for("begin")
+    service.rival.force_release(LEADER)
+    wait_until(lambda: leader.poll() is not None or len(service.events("begin")) == 2)
+    assert leader.poll() is None
+
+
 def test_a_follower_outlasts_an_outage(service: Service, campaign: Callable[[], Process]) -> None:
     with socket.socket() as nothing:
         nothing.bind(("127.0.0.1", 0))

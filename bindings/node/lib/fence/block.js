@@ -3,6 +3,7 @@
 // A block is one run of a body. A nested call finds its blocks through the asynchronous context.
 
 const { AsyncContext } = require('../context.js')
+const { errorOfBody } = require('../lease.js')
 
 const scope = new AsyncContext()
 
@@ -29,6 +30,8 @@ class Block {
     const work = () => body(this.transaction.tx, this.leases.at(-1))
     try {
       return await runInScope({ enclosing: [this, ...enclosing] }, work)
+    } catch (error) {
+      throw errorOfBody(error, this.leases)
     } finally {
       this.acceptsCalls = false
       await this.#joined
