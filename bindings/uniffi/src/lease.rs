@@ -109,7 +109,7 @@ impl Drop for Lease {
             tracing::warn!(
                 lock = %self.lease.name(),
                 token = self.lease.token().get(),
-                "nothing refers to this lease any more, and it was not released; it is held until you call forceClose() or the JVM exits",
+                "nothing refers to this lease any more, and it was not released; without maxHold or a fixed ttl, it is held until you call forceClose() or the JVM exits",
             );
         }
     }

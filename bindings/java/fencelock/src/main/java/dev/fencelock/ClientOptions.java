@@ -176,22 +176,22 @@ public final class ClientOptions {
     /**
      * Sets the user name for the servers, which replaces the one in the URL unless it is empty.
      *
-     * @param username any string
+     * @param username any string; null leaves it unset
      * @return these options with this user name
      */
     public ClientOptions username(String username) {
-        return with("username", username);
+        return with("username", Objects.toString(username, ""));
     }
 
     /**
      * Sets the password for the servers, which replaces the one in the URL unless it is empty. It
      * needs no percent-encoding, and never appears in a message.
      *
-     * @param password any string
+     * @param password any string; null leaves it unset
      * @return these options with this password
      */
     public ClientOptions password(String password) {
-        return with("password", password);
+        return with("password", Objects.toString(password, ""));
     }
 
     /**

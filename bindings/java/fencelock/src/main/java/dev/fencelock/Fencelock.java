@@ -202,7 +202,7 @@ public final class Fencelock implements AutoCloseable {
 
     /**
      * Waits for a lock with the default options, forever if necessary.
-     * {@link NamedLock#acquire(Duration)} takes a timeout.
+     * {@link #acquire(String, Duration)} takes a timeout.
      *
      * @param name 1 to 1024 bytes of UTF-8 without NUL, not beginning with {@code ~fl}
      * @return the lock that you hold; {@link RustLock#close} releases it
@@ -212,6 +212,19 @@ public final class Fencelock implements AutoCloseable {
      */
     public RustLock acquire(String name) {
         return lock(name).acquire();
+    }
+
+    /**
+     * Works like {@link #acquire(String)}, but waits for up to {@code timeout}.
+     *
+     * @param name 1 to 1024 bytes of UTF-8 without NUL, not beginning with {@code ~fl}
+     * @param timeout 0 to 10 years; zero makes one attempt, which can succeed
+     * @return the lock that you hold; {@link RustLock#close} releases it
+     * @throws LockTimeoutException if the timeout expires
+     * @throws InvalidArgumentException if the name or the timeout is invalid
+     */
+    public RustLock acquire(String name, Duration timeout) {
+        return lock(name).acquire(timeout);
     }
 
     /**

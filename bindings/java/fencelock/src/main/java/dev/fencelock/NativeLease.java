@@ -78,8 +78,8 @@ final class NativeLease {
             if (!warned) {
                 warned = true;
                 Native.LOG.warning("lock \"" + name + "\" (token " + Long.toUnsignedString(token) + ")"
-                        + " was acquired and never released, and your program no longer refers to it; it"
-                        + " stays locked until you call forceClose() or the JVM exits");
+                        + " was acquired and never released, and your program no longer refers to it; without"
+                        + " maxHold or a fixed ttl, it stays locked until you call forceClose() or the JVM exits");
             }
         }
     }

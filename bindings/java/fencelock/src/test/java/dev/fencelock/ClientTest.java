@@ -130,6 +130,25 @@ class ClientTest {
     }
 
     @Test
+    void nullCredentialsAreUnset() {
+        ClientOptions set = ClientOptions.defaults().username("x").password("x");
+        // This backend rejects all credentials.
+        Fencelock.connect("memory:", set.username(null).password(null)).close();
+    }
+
+    @Test
+    void theClientAcquiresWithATimeout() {
+        try (Fencelock client = Fencelock.connect("memory:")) {
+            try (RustLock taken = client.lock("a").acquireAsync().join()) {
+                assertThrows(LockTimeoutException.class, () -> client.acquire("a", Duration.ofMillis(1)));
+            }
+            try (RustLock held = client.acquire("a", Duration.ZERO)) {
+                assertTrue(client.lock("a").isHeldByCurrentThread());
+            }
+        }
+    }
+
+    @Test
     void g13AHolderCanReenterAndUnlockAfterTheClose() throws Exception {
         String url = Support.url("memory", directory);
         try (Log log = new Log();

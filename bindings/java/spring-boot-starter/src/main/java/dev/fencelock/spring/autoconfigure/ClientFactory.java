@@ -6,7 +6,6 @@ import dev.fencelock.InvalidArgumentException;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
-import java.util.Objects;
 import org.apache.commons.logging.LogFactory;
 import org.springframework.beans.factory.BeanFactoryUtils;
 import org.springframework.beans.factory.annotation.AnnotatedBeanDefinition;
@@ -47,9 +46,8 @@ final class ClientFactory {
     }
 
     private static Fencelock connect(String url, FencelockProperties properties, String origin) {
-        ClientOptions options = ClientOptions.defaults()
-                .username(Objects.toString(properties.getUsername(), ""))
-                .password(Objects.toString(properties.getPassword(), ""));
+        ClientOptions options =
+                ClientOptions.defaults().username(properties.getUsername()).password(properties.getPassword());
         if (StringUtils.hasText(properties.getReplicas())) {
             options = options.replicas(properties.getReplicas());
         }
