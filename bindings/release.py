@@ -44,7 +44,7 @@ RELATIVE_LINK = re.compile(r"(\]\(|^\[[^\]]+\]: )(?![a-z]+:|#)([\w./-]*[./][\w./
 # The pages for users may not say any of this, because users install from a registry.
 UNRELEASED = re.compile(
     r"(?i)\b(a|your|fresh)\s+clone\b|isn't (on \S+.*yet|released)|until (it's on|\w+ is released)"
-    r"|\.\./fencelock|install \./bindings|npm run build|mavenLocal"
+    r"|\.\./fencelock|install \./bindings|npm pack\b|mavenLocal"
     r"|\bmake (c|cli|java|node|uniffi|wasm)\b"
 )
 # Each pattern finds our own version in the files that match its key.
