@@ -114,6 +114,70 @@ async fn g4_on_a_cluster_locks_continue_on_a_new_primary_without_replicas() {
     kill_the_primary(&cluster.url(), &mut cluster.nodes[0]).await;
 }
 
+/// Waits until the primary lists a replica that needs minutes to load, and then acquires locks.
+async fn acquire_while_the_replica_loads(url: &str, primary: &RedisServer) {
+    primary.wait_for_replication_info("state=online,offset=0,");
+    let client = connect(url).await.unwrap();
+    for _ in 0..20 {
+        let lease = lock(&client, "a", LONG_TTL).try_acquire().await.unwrap().unwrap();
+        lease.release().await.unwrap();
+    }
+    assert!(primary.query::<String>(&["INFO", "replication"]).contains("online,offset=0,"));
+}
+
+fn fill(primary: &RedisServer, keys: u32, value: &str) {
+    let pairs: Vec<_> = (0..keys).map(|n| (format!("cache:{n}"), value)).collect();
+    redis::cmd("MSET").arg(pairs).exec(&mut primary.blocking_connection()).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g4_under_sentinel_locks_continue_while_the_old_primary_reloads() {
+    // Many small keys, and a few large ones.
+    for (keys, size, delay) in [(2_000, 1, "100000"), (100, 20_000, "2000000")] {
+        let mut service = RedisSentinel::start(1);
+        fill(&service.servers[0], keys, &"x".repeat(size));
+        wait_for_replica(&service.servers[0]);
+        service.servers[0].kill();
+        wait_until("the failover", || async { service.primary() == service.servers[1].port() })
+            .await;
+        service.freeze_sentinels();
+        service.servers[0].restart();
+        service.servers[0].query::<()>(&["CONFIG", "SET", "key-load-delay", delay]);
+        service.thaw_sentinels();
+        acquire_while_the_replica_loads(&service.url(), &service.servers[1]).await;
+    }
+}
+
+/// The primary's offset only starts to count with its first replica.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g4_locks_continue_while_the_first_replica_loads() {
+    let primary = RedisServer::start_with(&["--repl-diskless-sync-delay", "0"]);
+    fill(&primary, 2_000, "x");
+    let port = primary.port().to_string();
+    let replica = RedisServer::start_with(&["--key-load-delay", "100000"]);
+    replica.query::<()>(&["REPLICAOF", "127.0.0.1", &port]);
+    acquire_while_the_replica_loads(&primary.url(), &primary).await;
+}
+
+/// Like a replica that loads, this one shows the offset 0.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g1_a_frozen_replica_of_a_new_primary_stops_grants() {
+    let arguments = ["--repl-diskless-sync-delay", "0", "--repl-ping-replica-period", "3600"];
+    let primary = RedisServer::start_with(&arguments);
+    let port = primary.port().to_string();
+    let replica = RedisServer::start_with(&["--replicaof", "127.0.0.1", &port]);
+    replica.wait_for_replication_info("master_link_status:up");
+    replica.freeze();
+    primary.wait_for_replication_info("state=online,offset=0,");
+    let client = connect(&primary.url()).await.unwrap();
+    let acquire = async |n: u32| {
+        lock(&client, &n.to_string(), LONG_TTL).acquire_timeout(ms(7_000)).await.unwrap_err()
+    };
+    join_all((0..20).map(acquire)).await.iter().for_each(assert_names_the_replica);
+    primary.query::<()>(&["ACL", "SETUSER", "default", "-info"]);
+    assert_names_the_replica(&lock(&client, "a", LONG_TTL).try_acquire().await.unwrap_err());
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn g4_one_of_two_replicas_is_enough() {
     let service = RedisSentinel::start_with_default_times(2);

@@ -22,6 +22,9 @@ use crate::runtime::engine::Engine;
 const WAIT_TIMEOUT_MS: u64 = 50;
 /// The time after which an unanswered WAIT stops keeping a dead connection open.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
+/// A primary is nearly empty while it has fewer keys, and has replicated fewer bytes, than this.
+const FEW_KEYS: u64 = 500;
+const FEW_BYTES: u64 = 1 << 20;
 
 /// The positions of a primary and its replicas in the replication stream, in bytes.
 #[derive(Clone, Copy)]
@@ -49,7 +52,7 @@ type WaitResult = Shared<oneshot::Receiver<Result<Option<Offsets>, RequestError>
 
 impl Connection {
     /// Waits for about `timeout_ms` until a replica has a write of this connection, unless no
-    /// replica is online. `role` is the reply to the ROLE that followed the write.
+    /// replica is online or all are loading. `role` is the reply to the ROLE after the write.
     pub(super) async fn wait_for_any_replica(
         self: &Arc<Self>,
         role: Value,
@@ -57,7 +60,7 @@ impl Connection {
     ) -> Result<(), RequestError> {
         let unacknowledged = || RequestError::Unacknowledged { replicas: 1, timeout_ms };
         let grant = Offsets::parse(role).ok_or_else(unacknowledged)?;
-        if grant.acknowledged.is_none() {
+        if grant.acknowledged.is_none() || self.are_replicas_loading(grant).await? {
             return Ok(());
         }
         let deadline = Instant::now().plus(Duration::from_millis(timeout_ms));
@@ -73,6 +76,24 @@ impl Connection {
                 return Err(unacknowledged());
             }
         }
+    }
+
+    /// Returns true if all online replicas are still loading a snapshot, and so can't acknowledge.
+    ///
+    /// ROLE shows such a replica with the offset 0, but also an idle or frozen replica of a new
+    /// primary. A nearly empty snapshot loads at once, so a replica of such a primary always counts.
+    async fn are_replicas_loading(&self, offsets: Offsets) -> Result<bool, RequestError> {
+        if offsets.acknowledged != Some(0) {
+            return Ok(false);
+        }
+        if offsets.written >= FEW_BYTES {
+            return Ok(true);
+        }
+        // The offset omits the data from before the first replica. A rejected INFO shows no keys.
+        let reply = self.send_all(redis::pipe().cmd("INFO").arg("keyspace")).await?.pop();
+        let info: String = reply.and_then(|it| from_redis_value(it).ok()).unwrap_or_default();
+        let keys = |line: &str| line.split_once(":keys=")?.1.split(',').next()?.parse().ok();
+        Ok(info.lines().filter_map(keys).fold(0, u64::saturating_add) >= FEW_KEYS)
     }
 
     /// Runs the WAIT on the engine, so that a cancelled or blocked caller doesn't delay the others.
