@@ -207,7 +207,7 @@ impl<T> LocalQueue<T> {
 
     /// Frees the grant of a cohort's holder. Returns false if no waiter may take the grant.
     pub(crate) fn pass_on(&mut self, holder: CallNumber, now: Instant) -> bool {
-        self.successor().is_some() && self.cohort.as_mut().is_some_and(|it| it.free(holder, now))
+        self.successor(now).is_some() && self.cohort.as_mut().is_some_and(|it| it.free(holder, now))
     }
 
     /// Returns the token of a call that has got [`Turn::Claim`], unless its cohort has ended.
@@ -276,16 +276,19 @@ impl<T> LocalQueue<T> {
     fn next_offer(&mut self, now: Instant) -> Option<(Call, Turn)> {
         let mut successor = None;
         if self.cohort.as_ref()?.is_free() {
-            successor = self.successor();
+            successor = self.successor(now);
             self.cohort.as_mut()?.offer(successor.map(|call| call.number));
         }
         self.cohort.take_if(|cohort| !cohort.is_open(now));
         self.cohort.as_ref().and(successor).map(|call| (call, Turn::Claim))
     }
 
-    fn successor(&self) -> Option<Call> {
+    /// Returns the first waiter if it may share the grant, and no earlier one is on the backend.
+    fn successor(&self, now: Instant) -> Option<Call> {
         let key = self.cohort.as_ref()?.key;
-        self.alive(&self.waiters).next().filter(|call| call.cohort_key == Some(key))
+        let next = self.alive(&self.waiters).next().filter(|call| call.cohort_key == Some(key))?;
+        let is_ahead = |sent: &Sent| sent.call.number < next.number && sent.stage != Stage::Leaving;
+        (!self.active(false, now).any(is_ahead)).then_some(next)
     }
 
     fn next_waiter(&self, now: Instant) -> Option<(Call, Turn)> {

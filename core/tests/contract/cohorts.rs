@@ -23,6 +23,7 @@ on_each_backend!(
     g6_a_client_passes_on_no_grant_that_it_has_revoked,
     g5_several_names_keep_their_min_hold_next_to_a_local_waiter,
     g5_fair_and_unrenewed_locks_share_no_grant,
+    g5_a_turn_overtakes_no_earlier_caller_of_its_client,
 );
 
 on_servers!(
@@ -156,6 +157,23 @@ async fn g5_fair_and_unrenewed_locks_share_no_grant(fixture: Fixture) {
             lease = next;
         }
         lease.release().await.unwrap();
+    }
+}
+
+async fn g5_a_turn_overtakes_no_earlier_caller_of_its_client(fixture: Fixture) {
+    let client = fixture.client().await;
+    for options in [LockOptions::new().fair(true), LockOptions::new().shared()] {
+        // A quorum has no readers.
+        let Ok(earlier) = client.lock_with("a", options) else { continue };
+        let first = unfair(&client).acquire().await.unwrap();
+        let callers = [waiter(&earlier), waiter(&unfair(&client))].map(async |acquire| {
+            let lease = acquire.await.unwrap();
+            lease.release().await.unwrap();
+            lease.token()
+        });
+        let (released, tokens) = tokio::join!(biased; first.release(), join_all(callers));
+        released.unwrap();
+        assert!(tokens.is_sorted(), "{tokens:?}");
     }
 }
 

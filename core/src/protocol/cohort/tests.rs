@@ -133,3 +133,29 @@ fn an_unfair_waiter_queues_behind_a_fair_one_and_behind_one_that_leaves() {
         assert_eq!(queue.advance(at(100)), [(2, Turn::Send)]);
     }
 }
+
+#[test]
+fn g5_a_cohort_ends_for_an_earlier_waiter_on_the_backend_unless_it_leaves_or_is_silent() {
+    for (stage, due, is_passed) in [
+        (Stage::Unanswered, 2_000, false),
+        (Stage::Queued, 2_000, false),
+        (Stage::Leaving, 2_000, true),
+        (Stage::Queued, 0, true),
+    ] {
+        let mut queue = held_with(&[None, Some(key())]);
+        queue.cohort = Some(cohort(30_000, 1_000));
+        queue.update(1, stage, at(due));
+        assert_eq!(queue.pass_on(0, at(1_000)), is_passed, "{stage:?} until {due}");
+    }
+}
+
+#[test]
+fn a_try_on_the_backend_ends_no_cohort() {
+    let mut queue = held_with(&[]);
+    for (number, is_try) in [(1, true), (2, false)] {
+        let (cohort_key, started, deadline) = (Some(key()), at(0), Instant::NEVER);
+        let call = Call { number, limit: 1, burst: 4, is_try, cohort_key, started, deadline };
+        queue.join(call, || number, started);
+    }
+    assert!(queue.pass_on(0, at(0)));
+}
