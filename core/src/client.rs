@@ -53,6 +53,7 @@ impl Client {
     /// Like [`connect`](Client::connect), with options that override those in the URL.
     pub async fn connect_with(url: &str, options: ClientOptions) -> Result<Self> {
         let (url, from_url) = BackendUrl::parse(url)?;
+        url.reject_unprefixed_options()?;
         let options = options.or(from_url);
         let settings = options.clone().into_settings(url.backend_kind()?)?;
         let url = url.with_login(&options.login)?;

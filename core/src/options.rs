@@ -12,6 +12,10 @@ use crate::config::settings::{Credentials, Settings, TlsFiles};
 use crate::error::{Error, Result};
 use crate::protocol::messages::NO_LIMIT;
 
+/// The names that [`ClientOptions::set`] accepts, separated by spaces.
+pub(crate) const URL_OPTIONS: &str = "prefix collection root node_layout connect_timeout_ms \
+    request_timeout_ms lazy replicas longest_ttl_ms username password password_file tls_ca tls_cert \
+    tls_key sentinel_user sentinel_password";
 const DAY: Duration = Duration::from_secs(24 * 3600);
 pub(crate) const TTL_RANGE: RangeInclusive<Duration> = Duration::from_millis(100)..=DAY;
 /// A renewed lease needs no long ttl, so a longer one is probably meant in milliseconds.
@@ -540,7 +544,8 @@ impl ClientOptions {
             "lazy" => self.lazy = Some(value.parse().map_err(|_| invalid("true or false"))?),
             _ => {
                 return Err(Error::invalid(format!(
-                    "unknown option fl.{name}; expected fl.prefix, fl.collection, fl.root, fl.node_layout, fl.connect_timeout_ms, fl.request_timeout_ms, fl.lazy, fl.replicas, fl.longest_ttl_ms, fl.username, fl.password, fl.password_file, fl.tls_ca, fl.tls_cert, fl.tls_key, fl.sentinel_user or fl.sentinel_password"
+                    "unknown option fl.{name}; expected one of fl.{}",
+                    URL_OPTIONS.replace(' ', ", fl.")
                 )));
             }
         }

@@ -5,7 +5,7 @@ use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode
 use crate::config::passwords::Passwords;
 use crate::config::settings::{BackendKind, Credentials};
 use crate::error::{Error, ErrorKind, Result};
-use crate::options::ClientOptions;
+use crate::options::{ClientOptions, URL_OPTIONS};
 
 /// The supported URLs, for error messages.
 pub(crate) const SUPPORTED_SCHEMES: &str = "memory:, memory:NAME, file:///dir, redis://, redis+unix:// or unix://, redis-cluster://, redis-sentinel:// and redis-quorum:// (rediss with TLS; valkey means redis), mongodb://, mongodb+srv:// and zookeeper://";
@@ -142,6 +142,22 @@ impl BackendUrl {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
             (decode_query_component(name), decode_query_component(value))
         })
+    }
+
+    /// Rejects a client option that lacks its `fl.`, and names the right spelling.
+    pub(crate) fn reject_unprefixed_options(&self) -> Result<()> {
+        let is_redis = matches!(self.backend_kind()?, BackendKind::Redis | BackendKind::Quorum);
+        for key in self.options().map(|(key, _)| key.to_ascii_lowercase()) {
+            let is_meant = |name: &&str| *name == key || name.strip_suffix("_ms") == Some(&key);
+            let Some(name) = URL_OPTIONS.split(' ').find(is_meant) else { continue };
+            // Redis URLs have these two parameters too.
+            if !(is_redis && matches!(name, "username" | "password")) {
+                return Err(Error::invalid(format!(
+                    "the URL has the parameter {key}, but fencelock's options begin with fl.; write fl.{name}"
+                )));
+            }
+        }
+        Ok(())
     }
 
     /// Returns true if the URL has redis-py's `ssl_cert_reqs=none`, and no other value for it.
@@ -281,6 +297,18 @@ mod tests {
     fn g10_passwords_are_found_before_the_host_and_in_options() {
         let (url, _) = BackendUrl::parse("redis://user:a%40b@host?Password=c+d&db=7").unwrap();
         assert_eq!(url.passwords().hide("user a%40b a@b c d host 7"), "user *** *** *** host 7");
+    }
+
+    #[test]
+    fn g10_each_option_without_its_fl_is_rejected_with_the_right_spelling() {
+        let check = |url: &str| BackendUrl::parse(url).unwrap().0.reject_unprefixed_options();
+        for name in URL_OPTIONS.split(' ') {
+            let error = check(&format!("mongodb://h/?{name}=1")).unwrap_err();
+            assert!(error.to_string().ends_with(&format!("write fl.{name}")), "{error}");
+            let error = ClientOptions::new().set(name, "1").err();
+            assert!(error.is_none_or(|error| !error.to_string().contains("unknown")), "{name}");
+        }
+        assert!(check("unix:///a?username=u&password=p").is_ok());
     }
 
     #[test]
