@@ -82,7 +82,7 @@ CLAIMS = [
     Claim(
         "core/docs/frameworks.md",
         ["java"],
-        "bindings/java/spring-tests/src/test/java/dev/fencelock/spring/DocsTest.java",
+        "bindings/java/spring-tests/src/test/java/dev/fencelock/spring/WebFluxTest.java",
         "frameworks.md",
         "WebFlux",
     ),

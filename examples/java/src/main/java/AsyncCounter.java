@@ -1,6 +1,5 @@
 import dev.fencelock.Fencelock;
 import dev.fencelock.NamedLock;
-import dev.fencelock.RustLock;
 import java.io.IOException;
 import java.io.UncheckedIOException;
 import java.nio.file.Files;
@@ -21,14 +20,14 @@ public class AsyncCounter {
     }
 
     private static CompletableFuture<Integer> count(NamedLock lock, int share) {
-        return lock.acquireAsync(Duration.ofSeconds(60))
-                .thenApplyAsync(AsyncCounter::incrementAndRelease)
+        return lock.withLockAsync(
+                        Duration.ofSeconds(60), held -> CompletableFuture.supplyAsync(AsyncCounter::increment))
                 .thenComposeAsync(more -> more ? count(lock, share + 1) : CompletableFuture.completedFuture(share));
     }
 
     /** Returns false once the count is complete. */
-    private static boolean incrementAndRelease(RustLock held) {
-        try (RustLock l = held) {
+    private static boolean increment() {
+        try {
             int count = Files.exists(COUNTER) ? Integer.parseInt(new String(Files.readAllBytes(COUNTER))) : 0;
             if (count < 1000) {
                 Files.write(COUNTER, String.valueOf(count + 1).getBytes());

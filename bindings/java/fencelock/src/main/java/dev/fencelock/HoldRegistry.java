@@ -6,6 +6,7 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionException;
 
 /**
  * Counts the holds of each thread and name of one client. Two lock objects of one name share the
@@ -147,18 +148,38 @@ final class HoldRegistry {
         void releaseAfterBlock() {
             try {
                 release(true);
-            } catch (ClosedException e) {
-                // The exit of the process releases it.
-            } catch (UnavailableException e) {
-                Native.LOG.warning(e.getMessage() + "; the release continues in the background");
+            } catch (FencelockException error) {
+                if (!tolerateAfterBlock(error)) {
+                    throw error;
+                }
             }
         }
 
+        /** Does the same as {@link #releaseAfterBlock} in the background. */
+        CompletableFuture<Void> releaseAfterBlockAsync() {
+            return releaseAsync(true).exceptionally(error -> {
+                if (!tolerateAfterBlock(error)) {
+                    throw new CompletionException(error);
+                }
+                return null;
+            });
+        }
+
+        /** Returns true if the lock ends despite this error of its release. Warns of an outage. */
+        private boolean tolerateAfterBlock(Throwable error) {
+            if (error instanceof UnavailableException) {
+                Native.LOG.warning(error.getMessage() + "; the release continues in the background");
+                return true;
+            }
+            // The exit of the process releases the lock.
+            return error instanceof ClosedException;
+        }
+
         /** Does the same as {@link #release} in the background. */
-        CompletableFuture<Void> releaseAsync() {
+        CompletableFuture<Void> releaseAsync(boolean endsBlock) {
             boolean firstRelease = markReleased();
             if (wasLast) {
-                return owned.lease.releaseAsync();
+                return owned.lease.releaseAsync(endsBlock);
             }
             CompletableFuture<Void> done = new CompletableFuture<>();
             try {

@@ -119,6 +119,9 @@ public final class LockOptions {
      * the lock is a semaphore. Locks with different limits can share a name, in which case a lease
      * is granted if the number of leases stays within the limit of each.
      *
+     * <p>Each {@code acquire} or {@code tryAcquire} of a semaphore takes a new permit, which belongs to
+     * no thread, whereas {@code lock} and {@code tryLock} re-enter; see {@link NamedLock}.
+     *
      * @param limit 1 to 1,000,000; by default 1, an exclusive lock
      * @return these options with that limit
      */

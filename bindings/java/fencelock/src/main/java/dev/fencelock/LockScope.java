@@ -59,6 +59,11 @@ final class LockScope {
         return limit;
     }
 
+    /** Returns true for a limit above 1. A reader has no limit. */
+    boolean isSemaphore() {
+        return limit > 1 && limit != NO_LIMIT;
+    }
+
     /** Returns the first name, which represents all of them. */
     String name() {
         return names.get(0);

@@ -6,9 +6,11 @@ import java.time.Duration;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionStage;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.Lock;
+import java.util.function.Function;
 import javax.sql.DataSource;
 
 /**
@@ -33,6 +35,11 @@ import javax.sql.DataSource;
  * InvalidArgumentException} if it waits for an exclusive one of the same name. The client counts
  * holds by thread and name, so two objects of one name share the same count. Threads of one JVM
  * exclude each other just as threads of different JVMs do.
+ *
+ * <p>With a {@link LockOptions#limit limit} above 1, {@code acquire} and {@code tryAcquire} take a
+ * new permit each time, which belongs to no thread. Use its {@link RustLock}, because {@link
+ * #token}, {@link #unlock} and the other methods for the current thread ignore such a permit, and
+ * nothing stops a thread from waiting for itself. {@code lock} and {@code tryLock} still re-enter.
  *
  * <p>Once a thread has found out about a loss, it can acquire the lock again, even without {@link
  * #unlock}. It finds out from a {@link LockLostException}, from {@link #lost}, or from a query such
@@ -118,7 +125,7 @@ public final class NamedLock implements Lock, TransactionRunner {
      * @throws LockLostException if this thread has lost the lock, and hasn't found out yet
      */
     public RustLock acquire() {
-        return acquireWithTimeout(null);
+        return acquire(null, !scope.isSemaphore());
     }
 
     /**
@@ -133,19 +140,20 @@ public final class NamedLock implements Lock, TransactionRunner {
      * @throws InvalidArgumentException if the timeout is negative or too long
      */
     public RustLock acquire(Duration timeout) {
-        long seconds = Arguments.seconds(Objects.requireNonNull(timeout, "timeout"));
-        int nanos = Arguments.nanos(timeout);
-        // An invalid timeout must also fail if this thread holds the lock already, so that the
-        // backend isn't asked.
-        Call.now((callId, out) -> Native.checkTimeout(seconds, nanos, out));
-        return acquireWithTimeout(timeout);
+        return acquire(Objects.requireNonNull(timeout, "timeout"), !scope.isSemaphore());
     }
 
-    private RustLock acquireWithTimeout(Duration timeout) {
-        HoldRegistry.Hold hold = reenter(false);
+    /** Waits for up to {@code timeout}, or the lock's own for null. Only a hold {@code ofThread} re-enters. */
+    RustLock acquire(Duration timeout, boolean ofThread) {
+        if (timeout != null) {
+            // An invalid timeout must also fail if this thread holds the lock already, so that the
+            // backend isn't asked.
+            Call.now((callId, out) -> Native.checkTimeout(timeout.getSeconds(), timeout.getNano(), out));
+        }
+        HoldRegistry.Hold hold = ofThread ? reenter(false) : null;
         if (hold == null) {
             Call.Reply reply = Call.awaitOrCancel(startAcquire(timeout));
-            hold = register(reply, true, false);
+            hold = register(reply, ofThread, false);
         }
         return RustLock.of(hold);
     }
@@ -162,21 +170,25 @@ public final class NamedLock implements Lock, TransactionRunner {
     }
 
     /**
-     * Acquires the lock if it is free and has no waiters, or if this thread holds it. It never
-     * queues.
+     * Acquires the lock if it is free and has no waiters, or if this thread can re-enter it. It
+     * never queues.
      *
      * @return one hold, which its {@link RustLock#close} releases; empty if the lock is taken
      * @throws CancelledException if the thread is interrupted
      * @throws LockLostException if this thread has lost the lock, and hasn't found out yet
      */
     public Optional<RustLock> tryAcquire() {
-        if (client.holdRegistry.wouldWaitForItself(scope)) {
+        return tryAcquire(!scope.isSemaphore());
+    }
+
+    Optional<RustLock> tryAcquire(boolean ofThread) {
+        if (ofThread && client.holdRegistry.wouldWaitForItself(scope)) {
             return Optional.empty();
         }
-        HoldRegistry.Hold hold = client.holdRegistry.reenter(scope, false);
+        HoldRegistry.Hold hold = ofThread ? client.holdRegistry.reenter(scope, false) : null;
         if (hold == null) {
             Call.Reply reply = Call.awaitOrCancel(startTryAcquire());
-            hold = reply.value() == 0 ? null : register(reply, true, false);
+            hold = reply.value() == 0 ? null : register(reply, ofThread, false);
         }
         return hold == null ? Optional.empty() : toOptional(RustLock.of(hold));
     }
@@ -442,10 +454,34 @@ public final class NamedLock implements Lock, TransactionRunner {
     }
 
     private IllegalMonitorStateException notHeld() {
-        return new IllegalMonitorStateException("lock \"" + name + "\": this thread does not hold it");
+        String advice =
+                scope.isSemaphore() ? ". A permit from acquire() belongs to no thread, so use its RustLock" : "";
+        return new IllegalMonitorStateException("lock \"" + name + "\": this thread does not hold it" + advice);
     }
 
     // Futures. Their locks belong to no thread.
+
+    /**
+     * Waits for the lock in the background, calls {@code work} on a thread of fencelock, and releases
+     * the lock when the stage of {@code work} completes, or when {@code work} throws. The lock belongs
+     * to no thread, so a nested call waits for it like any other.
+     *
+     * <p>If you cancel or complete the returned future, a wait ends and leaves nothing behind, but work
+     * that has begun continues under the lock. Put your timeouts on that future, because a timeout on
+     * the stage of {@code work} would release the lock while the work still runs.
+     *
+     * @param <T> the type of the result
+     * @param timeout the longest wait, 0 to 10 years; zero makes one attempt, which can succeed
+     * @param work starts the work, and returns a stage that completes when all of it has ended
+     * @return a future with the outcome of the work, which completes after the release. It fails with
+     *     {@link LockTimeoutException} if the timeout expires. As in {@link RustLock#close}, a loss is a
+     *     {@link LockLostException}, which is added as suppressed if the work failed too, and an outage
+     *     of 2 s during the release only logs a warning
+     */
+    public <T> CompletableFuture<T> withLockAsync(
+            Duration timeout, Function<RustLock, ? extends CompletionStage<T>> work) {
+        return new AsyncBlock<T>(work).runAfter(acquireAsync(timeout));
+    }
 
     /**
      * Waits for the lock in the background, up to its {@link LockOptions#timeout timeout}. The lock

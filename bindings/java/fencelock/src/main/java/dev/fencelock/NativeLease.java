@@ -249,14 +249,14 @@ final class NativeLease {
         abandon();
     }
 
-    CompletableFuture<Void> releaseAsync() {
+    CompletableFuture<Void> releaseAsync(boolean endsBlock) {
         if (cleanup.released) {
             return CompletableFuture.completedFuture(null);
         }
         // The callback keeps this object reachable until the release has ended. Otherwise a warning
         // could call the lease forgotten.
         return Call.async(
-                (callId, out) -> Native.release(callId, handle, false, out),
+                (callId, out) -> Native.release(callId, handle, endsBlock, out),
                 reply -> {
                     abandon();
                     return null;

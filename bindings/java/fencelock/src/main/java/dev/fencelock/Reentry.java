@@ -1,7 +1,10 @@
 package dev.fencelock;
 
+import java.time.Duration;
+import java.util.Optional;
+
 /**
- * Detects nested calls. This class is public only for the package {@code dev.fencelock.jdbc} and the
+ * Supports nested calls. This class is public only for the package {@code dev.fencelock.jdbc} and the
  * Spring starter, and can change in any release.
  */
 public final class Reentry {
@@ -13,5 +16,15 @@ public final class Reentry {
      */
     public static int depth(NamedLock lock) {
         return lock.client.holdRegistry.depth(lock.scope);
+    }
+
+    /** Works like {@link NamedLock#acquire(Duration)}, but even a permit belongs to this thread. */
+    public static RustLock acquire(NamedLock lock, Duration timeout) {
+        return lock.acquire(timeout, true);
+    }
+
+    /** Works like {@link NamedLock#tryAcquire()}, but even a permit belongs to this thread. */
+    public static Optional<RustLock> tryAcquire(NamedLock lock) {
+        return lock.tryAcquire(true);
     }
 }

@@ -21,7 +21,7 @@ import javax.sql.DataSource;
  * <p>Any thread may close the lock, but until then the thread that acquired it can re-enter, even
  * for its next request. To pass a lock to a worker or a coroutine, use {@link
  * NamedLock#tryAcquireAsync()} or {@link NamedLock#acquireAsync()}, whose locks belong to no
- * thread.
+ * thread. Neither does a semaphore's permit.
  *
  * <p>A lock can't stop your code between a check and the next write: pass {@link #token} along with
  * the write.
@@ -232,7 +232,7 @@ public final class RustLock implements AutoCloseable, TransactionRunner {
      * @return a future that fails as {@link #release} does
      */
     public CompletableFuture<Void> releaseAsync() {
-        return hold.releaseAsync();
+        return hold.releaseAsync(false);
     }
 
     /**
@@ -250,6 +250,11 @@ public final class RustLock implements AutoCloseable, TransactionRunner {
         }
         hold.releaseAfterBlock();
         cleanable.clean();
+    }
+
+    /** Does the same as {@link #close}, without blocking. */
+    CompletableFuture<Void> closeAsync() {
+        return hold.isReleased() ? CompletableFuture.completedFuture(null) : hold.releaseAfterBlockAsync();
     }
 
     @Override

@@ -347,9 +347,9 @@ class ClientTest {
     }
 
     /** Collects the log messages until it is closed. */
-    private static final class Log extends Handler implements AutoCloseable {
+    static final class Log extends Handler implements AutoCloseable {
         private final Logger logger = Logger.getLogger("dev.fencelock");
-        private final StringBuffer text = new StringBuffer();
+        final StringBuffer text = new StringBuffer();
 
         Log() {
             logger.addHandler(this);

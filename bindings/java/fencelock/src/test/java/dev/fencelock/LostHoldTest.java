@@ -63,7 +63,7 @@ class LostHoldTest {
     void aThreadThatHasFoundOutStartsAfreshAndItsOuterHoldStaysLost(String way) throws Exception {
         for (NamedLock kind : kinds()) {
             kind.lock();
-            RustLock inner = kind.acquire();
+            RustLock inner = Reentry.acquire(kind, Duration.ZERO);
             lose(kind);
             switch (way) {
                 case "isHeldByCurrentThread" -> assertFalse(kind.isHeldByCurrentThread());

@@ -5,13 +5,23 @@ import java.time.Duration
 import java.util.concurrent.atomic.AtomicInteger
 import kotlin.io.path.readText
 import kotlin.random.Random
+import kotlinx.coroutines.CompletableDeferred
+import kotlinx.coroutines.CoroutineName
+import kotlinx.coroutines.CoroutineScope
+import kotlinx.coroutines.Job
+import kotlinx.coroutines.cancelAndJoin
 import kotlinx.coroutines.coroutineScope
+import kotlinx.coroutines.currentCoroutineContext
 import kotlinx.coroutines.delay
 import kotlinx.coroutines.future.await
+import kotlinx.coroutines.future.future
 import kotlinx.coroutines.launch
+import kotlinx.coroutines.withContext
 import kotlinx.coroutines.withTimeoutOrNull
 import org.junit.jupiter.api.AfterEach
 import org.junit.jupiter.api.Assertions.assertEquals
+import org.junit.jupiter.api.Assertions.assertFalse
+import org.junit.jupiter.api.Assertions.assertInstanceOf
 import org.junit.jupiter.api.Assertions.assertTrue
 import org.junit.jupiter.api.Test
 import org.junit.jupiter.api.Timeout
@@ -27,21 +37,19 @@ class CancelledRequestsTest {
     @AfterEach
     fun close() = client.forceClose()
 
+    private var work: suspend () -> Unit = { delay(1) }
+
     private suspend fun takeOneUnit(token: Long): Boolean {
-        delay(1)
+        work()
         return token != 0L
     }
 
     /* recipe */
     suspend fun sell(product: Long): Boolean {
-        val future = client.lock("product/$product").acquireAsync(Duration.ofSeconds(5))
-        try {
-            val held = future.await()
-            return takeOneUnit(held.token()).also { held.check() }
-        } finally {
-            future.cancel(false)
-            future.thenAccept { it.releaseAsync() }
-        }
+        val scope = CoroutineScope(currentCoroutineContext() + Job()) // a cancelled caller doesn't cancel this scope
+        return client.lock("product/$product")
+            .withLockAsync(Duration.ofSeconds(5)) { held -> scope.future { takeOneUnit(held.token()) } }
+            .await()
     }
     /* recipe ends */
 
@@ -51,6 +59,43 @@ class CancelledRequestsTest {
         val here = Path.of("src/test/kotlin/dev/fencelock/kotlin/CancelledRequestsTest.kt").readText()
         val recipe = here.substringAfter("/* recipe */\n").substringBefore("\n    /* recipe ends */")
         assertEquals(recipe.trimIndent(), page.substringAfter("```kotlin\n").substringBefore("\n```"))
+    }
+
+    @Test
+    fun g1TheRecipeKeepsTheLockForTheWorkOfACancelledRequest() = test {
+        val started = CompletableDeferred<Unit>()
+        val statement = CompletableDeferred<Unit>()
+        val wasHeld = CompletableDeferred<Boolean>()
+        work = {
+            started.complete(Unit)
+            try {
+                statement.await()
+            } finally {
+                wasHeld.complete(statement.isCompleted && client.lock("product/1").isLocked)
+            }
+        }
+        val request = launch { sell(1) }
+        started.await()
+        request.cancelAndJoin()
+        statement.complete(Unit)
+        assertTrue(wasHeld.await())
+        connected(url) { other -> awaitFree(other, "product/1") }
+    }
+
+    @Test
+    fun theRecipeReportsALockThatTheServerHasLost() = test {
+        connected(url) { other ->
+            work = { other.forceRelease("product/1") }
+            assertInstanceOf(dev.fencelock.LockLostException::class.java, runCatching { sell(1) }.exceptionOrNull())
+        }
+    }
+
+    @Test
+    fun theRecipeKeepsTheContextAndReleasesAfterAFailure() = test {
+        work = { throw ArithmeticException(currentCoroutineContext()[CoroutineName]?.name) }
+        val error = withContext(CoroutineName("buyer")) { runCatching { sell(1) }.exceptionOrNull() }
+        assertEquals("buyer", assertInstanceOf(ArithmeticException::class.java, error).message)
+        assertFalse(client.lock("product/1").isLocked)
     }
 
     private suspend fun assertFreeAfterRandomTimeouts(request: suspend () -> Boolean) {

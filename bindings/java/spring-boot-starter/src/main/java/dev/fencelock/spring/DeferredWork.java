@@ -92,6 +92,7 @@ final class DeferredWork {
 
     static String describe(Class<?> deferred) {
         return "the method returns a " + deferred.getName() + ", whose work can run after the lock has"
-                + " ended. Finish the work on the method's own thread, and return its result";
+                + " ended. Finish the work on the method's own thread, and return its result. For asynchronous"
+                + " work, use NamedLock.withLockAsync instead";
     }
 }

@@ -28,7 +28,8 @@ import java.lang.annotation.Target;
  * dev.fencelock.CancelledException}.
  *
  * <p><b>The work must be done when the method returns</b>, so it can't return a future, a stream, a
- * function or a reactive type. An {@code @Async} method locks on its own thread, and returns a
+ * function or a reactive type; {@link dev.fencelock.NamedLock#withLockAsync} locks such work.
+ * An {@code @Async} method locks on its own thread, and returns a
  * completed future. An unfinished future keeps the lock until it completes, and with a {@link
  * #fence} the call then fails with {@link dev.fencelock.UnfencedException}, because other threads
  * have no fence.
@@ -116,7 +117,8 @@ public @interface Locked {
     boolean fence() default false;
 
     /**
-     * The number of callers that may be in the method concurrently, across all processes.
+     * The number of callers that may be in the method concurrently, across all processes. Nested
+     * calls on one thread share one permit.
      *
      * @return 1 to 1,000,000
      */

@@ -89,7 +89,7 @@ final class LockedCall {
             return hold(lock, () -> acquire(work));
         }
         // The attempt is separate, so that no later timeout can pass for a taken lock.
-        try (RustLock attempt = lock.tryAcquire().orElse(null)) {
+        try (RustLock attempt = Reentry.tryAcquire(lock).orElse(null)) {
             if (attempt == null) {
                 LOG.debug("lock \"" + lock.name() + "\": taken, so the call is skipped");
                 wasSkipped = true;
@@ -120,7 +120,7 @@ final class LockedCall {
     }
 
     private <T, E extends Throwable> T holdPlain(NamedLock lock, Duration timeout, Work<T, E> work) throws E {
-        RustLock held = lock.acquire(timeout);
+        RustLock held = Reentry.acquire(lock, timeout);
         Cleanup release = () -> {
             if (hasCommitted) {
                 releaseAndLogErrors(held);

@@ -196,7 +196,7 @@ final class LockedMethod {
         if (Arrays.stream(method.getParameterTypes())
                 .anyMatch(parameter -> parameter.getName().equals("kotlin.coroutines.Continuation"))) {
             mistakes.add("a suspend function can continue on another thread, outside the lock. Move its work to"
-                    + " a function that blocks, and annotate that function");
+                    + " a function that blocks, and annotate that function, or use NamedLock.withLockAsync instead");
         }
     }
 

@@ -1,12 +1,10 @@
 package dev.fencelock.spring;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
-import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.fencelock.Fencelock;
 import dev.fencelock.LockInfo.State;
-import dev.fencelock.LockLostException;
 import java.io.IOException;
 import java.net.URL;
 import java.net.URLClassLoader;
@@ -14,16 +12,8 @@ import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.Paths;
-import java.time.Duration;
-import java.util.Collections;
-import java.util.List;
-import java.util.Random;
-import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.atomic.AtomicInteger;
-import java.util.function.BiFunction;
-import java.util.function.Function;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import javax.tools.ToolProvider;
@@ -32,10 +22,6 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.springframework.core.io.DefaultResourceLoader;
 import org.springframework.scheduling.annotation.Scheduled;
-import reactor.core.Disposable;
-import reactor.core.publisher.Flux;
-import reactor.core.publisher.Hooks;
-import reactor.core.publisher.Mono;
 
 /** Compiles and runs the code in the docs. */
 class DocsTest {
@@ -66,81 +52,8 @@ class DocsTest {
         assertSellsOneUnit(String.format(around, block(section)));
     }
 
-    /** Compiles the recipe for WebFlux, and returns the function that sells product 1 with some work. */
-    private Function<Mono<Boolean>, Mono<Boolean>> webFlux(Fencelock client) throws Exception {
-        String around = String.join(
-                "\n",
-                "import dev.fencelock.*;",
-                "import java.time.Duration;",
-                "import reactor.core.publisher.Mono;",
-                "public class Orders implements java.util.function.BiFunction<Fencelock, Mono, Mono> {",
-                "    Fencelock client;",
-                "    Mono<Boolean> work;",
-                "    Mono<Boolean> takeOneUnit(long token) { return work; }",
-                "    @SuppressWarnings(\"unchecked\")",
-                "    public Mono apply(Fencelock client, Mono work) {",
-                "        Orders orders = new Orders();",
-                "        orders.client = client;",
-                "        orders.work = work;",
-                "        return orders.sell(1);",
-                "    }",
-                "    %s",
-                "}");
-        Class<?> orders = load(String.format(around, block(read("../../../core/docs/frameworks.md"))));
-        BiFunction<Fencelock, Mono<Boolean>, Mono<Boolean>> sell =
-                (BiFunction) orders.getConstructor().newInstance();
-        return work -> sell.apply(client, work);
-    }
-
     private static void awaitState(Fencelock client, String name, State state) {
         Race.await(name + " to be " + state, () -> client.inspect(name).state() == state);
-    }
-
-    @Test
-    void g7TheRecipeForWebFluxReleasesHoweverTheWorkEnds() throws Exception {
-        try (Fencelock client = Fencelock.connect("memory:")) {
-            Function<Mono<Boolean>, Mono<Boolean>> sell = webFlux(client);
-            assertEquals(
-                    true,
-                    sell.apply(Mono.fromSupplier(client.lock(Race.NAME)::isLocked))
-                            .block());
-            awaitState(client, Race.NAME, State.FREE);
-
-            assertThrows(IllegalStateException.class, sell.apply(Mono.error(new IllegalStateException()))::block);
-            awaitState(client, Race.NAME, State.FREE);
-
-            Disposable request = sell.apply(Mono.never()).subscribe();
-            awaitState(client, Race.NAME, State.HELD);
-            request.dispose();
-            awaitState(client, Race.NAME, State.FREE);
-
-            assertThrows(LockLostException.class, sell.apply(Mono.fromRunnable(client::forceClose))::block);
-        }
-    }
-
-    @Test
-    @Tag("slow")
-    void g7TheRecipeForWebFluxLeavesTheLockFreeAfterRandomTimeouts() throws Exception {
-        List<Throwable> dropped = new CopyOnWriteArrayList<>();
-        Hooks.onErrorDropped(dropped::add);
-        try (Fencelock client = Fencelock.connect(Database.serverUrl("redis") + "?fl.prefix=" + UUID.randomUUID())) {
-            Mono<Boolean> request =
-                    webFlux(client).apply(Mono.delay(Duration.ofMillis(1)).thenReturn(true));
-            Random random = new Random(1);
-            // The range adapts to the machine, so that timeouts and grants keep racing.
-            AtomicInteger longest = new AtomicInteger(10);
-            Mono<Boolean> timeout = Mono.fromRunnable(() -> longest.updateAndGet(old -> Math.min(old + 1, 100)));
-            long sold = Flux.range(0, 10_000)
-                    .flatMap(any -> request.timeout(Duration.ofMillis(random.nextInt(longest.get())), timeout), 8)
-                    .doOnNext(any -> longest.updateAndGet(old -> Math.max(old - 3, 1)))
-                    .count()
-                    .block();
-            awaitState(client, Race.NAME, State.FREE);
-            assertTrue(sold > 0 && sold < 10_000, sold + " requests succeeded");
-            assertEquals(Collections.emptyList(), dropped);
-        } finally {
-            Hooks.resetOnErrorDropped();
-        }
     }
 
     /** Compiles the recipe for a scheduled job, whose static field {@code work} does the work. */
@@ -156,7 +69,7 @@ class DocsTest {
                 "    %s",
                 "}");
         String job = Release.replace(block(read("../../../core/docs/jobs.md")), "0 0 3 * * *", cron);
-        return load(String.format(around, job));
+        return load(folder, String.format(around, job));
     }
 
     @Test
@@ -195,18 +108,18 @@ class DocsTest {
         }
     }
 
-    private static String read(String page) throws IOException {
+    static String read(String page) throws IOException {
         return new String(Files.readAllBytes(Paths.get(page)), StandardCharsets.UTF_8);
     }
 
-    private static String block(String text) {
+    static String block(String text) {
         Matcher code = BLOCK.matcher(text);
         assertTrue(code.find());
         return code.group(1);
     }
 
     /** Compiles and loads the class {@code Orders}. */
-    private Class<?> load(String code) throws Exception {
+    static Class<?> load(Path folder, String code) throws Exception {
         Path source = Files.write(folder.resolve("Orders.java"), code.getBytes(StandardCharsets.UTF_8));
         String[] command = {
             "-parameters",
@@ -221,7 +134,7 @@ class DocsTest {
         };
         assertEquals(0, ToolProvider.getSystemJavaCompiler().run(null, null, null, command));
         URL[] urls = {folder.toUri().toURL()};
-        return new URLClassLoader(urls, getClass().getClassLoader()).loadClass("Orders");
+        return new URLClassLoader(urls, DocsTest.class.getClassLoader()).loadClass("Orders");
     }
 
     private static App appWith(Class<?> bean, App app) {
@@ -230,7 +143,7 @@ class DocsTest {
     }
 
     private void assertSellsOneUnit(String code) throws Exception {
-        Class<?> orders = load(code);
+        Class<?> orders = load(folder, code);
         try (Database database = new Database("postgresql");
                 App app = appWith(orders, new App(database)).start()) {
             orders.getMethod("buy", long.class).invoke(app.bean(orders), 1);

@@ -308,6 +308,11 @@ class LockedMistakesTest {
     }
 
     @Test
+    void aReactiveResultNamesTheAsynchronousForm() {
+        assertThat(report).containsPattern("returns a reactor.core.publisher.Mono.*withLockAsync");
+    }
+
+    @Test
     void aComposedAnnotationOnAClassIsReported() {
         assertThat(report).contains("$OnClass:\n  - @Locked has no effect on a class");
     }
