@@ -33,6 +33,12 @@ pub(crate) fn log(severity: Severity, message: &str) {
     push(LOG_CALL_ID, Reply { status, number: 0, details: Some(message.as_bytes().to_vec()) });
 }
 
+/// Returns the number of log messages so far, including those on their way to this queue.
+#[unsafe(no_mangle)]
+extern "system" fn Java_dev_fencelock_Native_logCount(_: EnvUnowned<'_>, _: JClass<'_>) -> jlong {
+    fencelock_shared::log::accepted() as jlong
+}
+
 /// Waits for results and writes as many as fit. Each one has three numbers in `numbers`, and its
 /// details.
 #[unsafe(no_mangle)]

@@ -52,6 +52,12 @@ pub fn finish(limit: Duration) {
     }
 }
 
+/// Returns the number of warnings that the [`Handler`] has got or will get. A host that counts the
+/// lines it has written can use this to wait for the rest.
+pub fn accepted() -> u64 {
+    Runtime::existing().map_or(0, |runtime| runtime.log.queue().accepted)
+}
+
 type Record = (Severity, String);
 
 /// The warnings of one process that wait for delivery.
@@ -64,6 +70,7 @@ struct QueueState {
     /// Disconnects when the thread has ended.
     thread_exit: Option<Receiver<()>>,
     closed: bool,
+    accepted: u64,
 }
 
 impl WarningQueue {
@@ -92,7 +99,7 @@ impl WarningQueue {
             }
         }
         if let Some(sender) = &queue.sender {
-            let _ = sender.try_send((severity, message));
+            queue.accepted += u64::from(sender.try_send((severity, message)).is_ok());
         }
     }
 

@@ -4,7 +4,6 @@ import java.lang.invoke.MethodHandle;
 import java.lang.invoke.MethodHandles;
 import java.lang.invoke.MethodType;
 import java.math.BigDecimal;
-import java.nio.charset.StandardCharsets;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.SynchronousQueue;
@@ -15,7 +14,6 @@ import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.locks.LockSupport;
 import java.util.function.Consumer;
 import java.util.function.Function;
-import java.util.logging.Level;
 
 /**
  * Runs native operations. They start on the calling thread, which waits in native code for up to
@@ -351,9 +349,7 @@ final class Call {
     private static void dispatch(long[] numbers, byte[] details) {
         long status = numbers[1];
         if (numbers[0] == LOG_CALL_ID) {
-            if (details != null) {
-                runCallback(() -> log(status, details));
-            }
+            runCallback(() -> Logging.write(status, details));
             return;
         }
         Reply reply = PENDING_CALLS.get(numbers[0]);
@@ -379,11 +375,6 @@ final class Call {
     /** Waits a millisecond, in which the JVM may free memory. */
     static void waitForMemory() {
         LockSupport.parkNanos(1_000_000);
-    }
-
-    private static void log(long status, byte[] line) {
-        Level level = status == 0 ? Level.WARNING : Level.SEVERE;
-        Native.LOG.log(level, new String(line, StandardCharsets.UTF_8));
     }
 
     private static void runCallback(Runnable work) {

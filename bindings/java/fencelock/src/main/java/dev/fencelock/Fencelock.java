@@ -368,7 +368,8 @@ public final class Fencelock implements AutoCloseable {
      * it as before. The connections close after the last lock has ended.
      *
      * <p>This logs one warning that names the held locks, and returns within 500 ms without waiting
-     * for them. It is idempotent, and an interrupt doesn't stop it.
+     * for them. A slow log handler can add 400 ms, because pending warnings are written first. It is
+     * idempotent, and an interrupt doesn't stop it.
      */
     @Override
     public void close() {
@@ -389,6 +390,7 @@ public final class Fencelock implements AutoCloseable {
     private void close(boolean force) {
         closed = true;
         Call.await((callId, out) -> Native.close(callId, handle, force, out));
+        Logging.flush();
     }
 
     /**

@@ -79,6 +79,9 @@ final class Native {
      */
     static native int take(long[] numbers, byte[][] details);
 
+    /** Returns the number of log messages that {@link #take} has returned or is about to return. */
+    static native long logCount();
+
     static native void cancel(long callId);
 
     static native byte[] connect(long callId, byte[] url, long[] times, byte[][] texts, long[] out);

@@ -10,6 +10,9 @@ import static org.junit.jupiter.api.Assertions.fail;
 import dev.fencelock.ClosedException;
 import dev.fencelock.Fencelock;
 import dev.fencelock.LockInfo.State;
+import dev.fencelock.LockOptions;
+import dev.fencelock.RustLock;
+import jakarta.annotation.PreDestroy;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.UUID;
@@ -22,11 +25,14 @@ import net.javacrumbs.shedlock.core.LockConfiguration;
 import net.javacrumbs.shedlock.core.LockProvider;
 import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.extension.ExtendWith;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.beans.factory.annotation.Value;
 import org.springframework.boot.SpringApplication;
+import org.springframework.boot.test.system.CapturedOutput;
+import org.springframework.boot.test.system.OutputCaptureExtension;
 import org.springframework.context.annotation.Bean;
 import org.springframework.integration.support.locks.LockRegistry;
 import org.springframework.jdbc.core.JdbcTemplate;
@@ -189,6 +195,90 @@ class ShutdownTest {
                 Fencelock client = app.bean(Fencelock.class)) {
             app.context().close();
             assertFalse(client.isClosed());
+        }
+    }
+
+    @Test
+    @ExtendWith(OutputCaptureExtension.class)
+    void warningsDuringTheShutdownArePrinted(CapturedOutput output) {
+        try (App app =
+                new App().beans(Pool.class).set("logging.level.root=warn").start()) {
+            Fencelock client = app.bean(Fencelock.class);
+            Pool pool = app.bean(Pool.class);
+            RustLock held = client.acquire("outlives");
+            pool.execute(() -> {
+                pool.isWaiting.join();
+                client.lock("draining", LockOptions.defaults().maxHold(Duration.ofMillis(100)))
+                        .acquire()
+                        .lost()
+                        .join();
+            });
+            app.context().close();
+            Race.await(
+                    "the warnings",
+                    () -> output.getAll().contains("draining")
+                            && output.getAll().contains("outlives"));
+            held.close();
+        }
+    }
+
+    static class Leader {
+        private final RustLock held;
+
+        Leader(Fencelock client) {
+            held = client.acquire("leader");
+        }
+
+        @PreDestroy
+        void stop() {
+            held.close();
+        }
+    }
+
+    static class ForcingLeader {
+        private final Fencelock client;
+
+        ForcingLeader(Fencelock client) {
+            this.client = client;
+            client.lock("leader").lock();
+        }
+
+        @PreDestroy
+        void stop() {
+            client.forceClose();
+        }
+    }
+
+    @ParameterizedTest
+    @ValueSource(classes = {Leader.class, ForcingLeader.class})
+    void preDestroyFreesALockForTheApplicationsLife(Class<?> leader) {
+        try (App app = new App().beans(leader).start()) {
+            assertEquals(State.HELD, app.other().inspect("leader").state());
+            assertNull(Race.spawn(app.context()::close).join());
+            Race.await("the release", () -> app.other().inspect("leader").state() == State.FREE);
+        }
+    }
+
+    /** Runs a job that Spring doesn't wait for, so the JVM halts right after the client's close. */
+    static final class CutOff {
+        private CutOff() {}
+
+        public static void main(String[] arguments) {
+            App app = new App().set("logging.level.root=warn", "spring.main.register-shutdown-hook=true");
+            app.start().bean(Locks.class).run("unfinished", () -> {
+                System.out.println("running");
+                new CompletableFuture<>().join();
+            });
+        }
+    }
+
+    @Test
+    @Tag("slow")
+    void afterASigtermTheLogNamesTheHeldLock() throws Exception {
+        try (Jvm jvm = new Jvm(Jvm.classPath(), CutOff.class.getName())) {
+            jvm.awaitLine("running");
+            jvm.terminate();
+            jvm.awaitLine("unfinished");
         }
     }
 
