@@ -10,6 +10,7 @@ import org.springframework.aop.config.AopConfigUtils;
 import org.springframework.aop.support.DefaultPointcutAdvisor;
 import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.beans.factory.config.BeanDefinition;
+import org.springframework.beans.factory.config.BeanFactoryPostProcessor;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.beans.factory.support.BeanDefinitionRegistry;
 import org.springframework.boot.autoconfigure.AutoConfigureAfter;
@@ -50,17 +51,25 @@ public class FencelockAutoConfiguration {
         }
     }
 
+    /** Runs before Spring creates the beans, whose errors could hide a misspelled property. */
+    @Bean
+    @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
+    static BeanFactoryPostProcessor fencelockPropertyCheck(Environment environment) {
+        return beans -> PropertyCheck.run(environment);
+    }
+
     /** Isn't lazy, because Spring creates no beans during a shutdown, when running methods may still lock. */
     @Bean
     @Lazy(false)
+    LockFactory fencelockLockFactory(Fencelock client, FencelockProperties properties) {
+        return new LockFactory(client, properties);
+    }
+
+    @Bean
+    @Lazy(false)
     @ConditionalOnMissingBean
-    Locks fencelockLocks(
-            Fencelock client,
-            ObjectProvider<PlatformTransactionManager> manager,
-            FencelockProperties properties,
-            Environment environment) {
-        FencelockProperties.checkUnits(environment);
-        return new Locks(client, manager::getObject, properties);
+    Locks fencelockLocks(LockFactory factory, ObjectProvider<PlatformTransactionManager> manager) {
+        return new Locks(factory, manager::getObject);
     }
 
     /** Runs the lock inside {@code @Async} and, by default, outside {@code @Transactional}. */

@@ -1,11 +1,11 @@
 package dev.fencelock.spring;
 
 import dev.fencelock.LockOptions;
+import dev.fencelock.OptionValues;
 import java.time.Duration;
 
 /** The settings of {@link Locked}, apart from the name. */
 final class LockSettings {
-    static final LockSettings PLAIN = new LockSettings(LockOptions.defaults(), false, false, null, false);
     static final LockSettings FENCED = new LockSettings(LockOptions.defaults(), false, true, null, false);
 
     final LockOptions options;
@@ -26,5 +26,10 @@ final class LockSettings {
         this.isFenced = isFenced;
         this.timeout = timeout;
         this.skipsIfLocked = skipsIfLocked;
+    }
+
+    /** Returns the settings of a call that waits for a lock without a fence. */
+    static LockSettings plain(LockOptions options) {
+        return new LockSettings(options, OptionValues.isShared(options), false, OptionValues.timeout(options), false);
     }
 }

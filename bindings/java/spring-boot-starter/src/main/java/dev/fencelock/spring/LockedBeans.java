@@ -177,7 +177,7 @@ final class LockedBeans
         for (Method method : lockedMethods(type)) {
             LockedMethod locked = new LockedMethod(method, type, beans);
             locked.mistakes.forEach(mistake -> report.add(method, mistake));
-            locked.checkRanges(beans.getBean(Locks.class)).forEach(mistake -> report.add(method, mistake));
+            locked.checkRanges(beans.getBean(LockFactory.class)).forEach(mistake -> report.add(method, mistake));
             checkModifiers(method, report);
             if (hasAny(method, LIFECYCLE_ANNOTATIONS) || method.getName().equals("afterPropertiesSet")) {
                 report.add(

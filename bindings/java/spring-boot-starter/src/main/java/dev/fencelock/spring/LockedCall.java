@@ -38,7 +38,7 @@ final class LockedCall {
 
     private static final Log LOG = LogFactory.getLog(Locked.class);
 
-    private final Locks locks;
+    private final LockFactory locks;
     private final List<String> names;
     private final LockSettings settings;
     private final Warnings warnings;
@@ -59,7 +59,7 @@ final class LockedCall {
     private boolean hasCommitted;
     private boolean wasSkipped;
 
-    LockedCall(Locks locks, List<String> names, LockSettings settings, Warnings warnings) {
+    LockedCall(LockFactory locks, List<String> names, LockSettings settings, Warnings warnings) {
         this.locks = locks;
         this.names = names;
         this.settings = settings;

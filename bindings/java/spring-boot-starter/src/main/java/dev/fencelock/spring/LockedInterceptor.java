@@ -39,12 +39,12 @@ final class LockedInterceptor implements MethodInterceptor {
     };
 
     private final ConfigurableListableBeanFactory beans;
-    private final Supplier<Locks> locks;
+    private final Supplier<LockFactory> locks;
     private final Map<MethodClassKey, LockedMethod> methods = new ConcurrentHashMap<>();
 
     LockedInterceptor(ConfigurableListableBeanFactory beans) {
         this.beans = beans;
-        this.locks = SingletonSupplier.of(() -> beans.getBean(Locks.class));
+        this.locks = SingletonSupplier.of(() -> beans.getBean(LockFactory.class));
     }
 
     @Override

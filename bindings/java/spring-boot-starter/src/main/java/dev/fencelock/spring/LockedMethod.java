@@ -212,7 +212,7 @@ final class LockedMethod {
     }
 
     /** Returns the names and options that the client rejects. This needs no I/O. */
-    List<String> checkRanges(Locks locks) {
+    List<String> checkRanges(LockFactory locks) {
         List<String> rejected = new ArrayList<>();
         for (NameTemplate name : names) {
             collect(rejected, () -> locks.lock(Collections.singletonList(name.pattern()), LockOptions.defaults()));

@@ -3,12 +3,12 @@ package dev.fencelock.spring;
 import dev.fencelock.Fencelock;
 import dev.fencelock.InvalidArgumentException;
 import dev.fencelock.LockOptions;
-import dev.fencelock.NamedLock;
+import dev.fencelock.UnsupportedException;
 import dev.fencelock.spring.autoconfigure.FencelockProperties;
 import java.util.ArrayList;
 import java.util.Collection;
 import java.util.Collections;
-import java.util.List;
+import java.util.Objects;
 import java.util.function.Consumer;
 import java.util.function.Supplier;
 import org.springframework.transaction.PlatformTransactionManager;
@@ -19,20 +19,48 @@ import org.springframework.transaction.support.TransactionTemplate;
 /**
  * Runs code under a lock where {@link Locked} has no effect: inside the same object, or for part of
  * a method. Inject the bean by its type. Its locks follow {@code fencelock.ttl} and {@code
- * fencelock.timeout}. For other options, such as {@code maxHold}, inject {@link Fencelock}.
+ * fencelock.timeout}, unless you pass {@link LockOptions}. A unit test can create it with {@link #of}.
  */
-public final class Locks {
-    final FencelockProperties properties;
-
-    private final Fencelock client;
+// Not final, because Mockito 4 can't mock a final class.
+public class Locks {
+    private final LockFactory factory;
     private final Supplier<PlatformTransactionManager> manager;
     private final Warnings plainWarnings = new Warnings("Locks.run or Locks.call");
     private final Warnings fencedWarnings = new Warnings("Locks.inTransaction");
 
-    Locks(Fencelock client, Supplier<PlatformTransactionManager> manager, FencelockProperties properties) {
-        this.client = client;
+    Locks(LockFactory factory, Supplier<PlatformTransactionManager> manager) {
+        this.factory = factory;
         this.manager = manager;
-        this.properties = properties;
+    }
+
+    /**
+     * Creates an instance without a Spring context, with a ttl and a timeout of 30 s. Its transactions
+     * throw {@link UnsupportedException}, because it has no transaction manager.
+     *
+     * @param client the client, such as {@code Fencelock.connect("memory:")}, which you close yourself
+     * @return the instance
+     */
+    public static Locks of(Fencelock client) {
+        return new Locks(withDefaults(client), () -> {
+            throw new UnsupportedException(
+                    "Locks has no transaction manager; create it with Locks.of(client, manager)");
+        });
+    }
+
+    /**
+     * Does the same as {@link #of(Fencelock)} for code that runs transactions.
+     *
+     * @param client the client, which you close yourself
+     * @param manager the transaction manager, whose SQL database needs the fence table
+     * @return the instance
+     */
+    public static Locks of(Fencelock client, PlatformTransactionManager manager) {
+        Objects.requireNonNull(manager, "manager");
+        return new Locks(withDefaults(client), () -> manager);
+    }
+
+    private static LockFactory withDefaults(Fencelock client) {
+        return new LockFactory(Objects.requireNonNull(client, "client"), new FencelockProperties());
     }
 
     /**
@@ -49,7 +77,24 @@ public final class Locks {
      * @throws dev.fencelock.UnfencedException if the body returns unfinished work, such as a future
      */
     public <T> T call(String name, Supplier<T> body) {
-        LockedCall call = new LockedCall(this, Collections.singletonList(name), LockSettings.PLAIN, plainWarnings);
+        return call(name, LockOptions.defaults(), body);
+    }
+
+    /**
+     * Does the same as {@link #call(String, Supplier)} with options, such as {@code maxHold}. If they
+     * have a ttl or a timeout, it replaces the property's, and a timeout of zero makes one attempt. A
+     * reader's lock always ends with the call.
+     *
+     * @param <T> the type of the result
+     * @param name the name of the lock
+     * @param options the options; a call that re-enters a lock doesn't change its ttl or {@code maxHold}
+     * @param body the work, which must be done when the body returns
+     * @return the result of the body
+     * @throws InvalidArgumentException if an option is invalid
+     */
+    public <T> T call(String name, LockOptions options, Supplier<T> body) {
+        LockSettings settings = LockSettings.plain(Objects.requireNonNull(options, "options"));
+        LockedCall call = new LockedCall(factory, Collections.singletonList(name), settings, plainWarnings);
         return call.run(() -> call.runBody(() -> {
             T result = body.get();
             Object deferred = DeferredWork.findInValue(result);
@@ -61,13 +106,24 @@ public final class Locks {
     }
 
     /**
-     * Does the same as {@link #call} for a body without a result.
+     * Does the same as {@link #call(String, Supplier)} for a body without a result.
      *
      * @param name the name of the lock
      * @param body the work
      */
     public void run(String name, Runnable body) {
-        call(name, () -> {
+        run(name, LockOptions.defaults(), body);
+    }
+
+    /**
+     * Does the same as {@link #call(String, LockOptions, Supplier)} for a body without a result.
+     *
+     * @param name the name of the lock
+     * @param options the options
+     * @param body the work
+     */
+    public void run(String name, LockOptions options, Runnable body) {
+        call(name, options, () -> {
             body.run();
             return null;
         });
@@ -104,7 +160,7 @@ public final class Locks {
             throw new InvalidArgumentException("there is no name to lock; pass one or more names");
         }
         TransactionTemplate template = new TransactionTemplate(manager.get());
-        LockedCall call = new LockedCall(this, new ArrayList<>(names), LockSettings.FENCED, fencedWarnings);
+        LockedCall call = new LockedCall(factory, new ArrayList<>(names), LockSettings.FENCED, fencedWarnings);
         return call.run(() -> template.execute(status -> call.runBody(() -> body.doInTransaction(status))));
     }
 
@@ -130,11 +186,5 @@ public final class Locks {
             body.accept(status);
             return null;
         });
-    }
-
-    /** Checks the names and the options, and returns their lock without acquiring it. */
-    NamedLock lock(List<String> names, LockOptions options) {
-        LockOptions withTtl = options.ttl(properties.getTtl());
-        return names.size() == 1 ? client.lock(names.get(0), withTtl) : client.lockAll(names, withTtl);
     }
 }

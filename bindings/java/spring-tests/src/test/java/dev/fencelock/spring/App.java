@@ -51,6 +51,7 @@ final class App implements AutoCloseable {
     private final Map<String, String> properties = new HashMap<>();
     private ConfigurableApplicationContext context;
     private Fencelock other;
+    private String otherUrl;
 
     /** Prepares an application without a database. Its locks are in memory. */
     App() {
@@ -115,6 +116,12 @@ final class App implements AutoCloseable {
         return this;
     }
 
+    /** Removes {@code fencelock.url}. {@link #other} then uses this URL, where the test expects the locks. */
+    App withoutUrl(String expected) {
+        otherUrl = expected;
+        return set("fencelock.url");
+    }
+
     App customize(Consumer<SpringApplicationBuilder> customizer) {
         customizer.accept(builder);
         return this;
@@ -154,7 +161,7 @@ final class App implements AutoCloseable {
     /** Returns a second client for {@code fencelock.url}, which stands for another process. */
     synchronized Fencelock other() {
         if (other == null) {
-            other = Fencelock.connect(properties.get("fencelock.url"));
+            other = Fencelock.connect(properties.getOrDefault("fencelock.url", otherUrl));
         }
         return other;
     }

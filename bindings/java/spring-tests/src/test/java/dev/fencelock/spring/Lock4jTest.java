@@ -56,7 +56,7 @@ class Lock4jTest {
     @BeforeAll
     static void start(@TempDir Path folder) throws IOException {
         String page = Release.section("README.md", "From lock4j", "From lock4j");
-        release = new Release(folder, Release.replace(page, "redis://127.0.0.1/", Database.serverUrl("redis")));
+        release = new Release(folder, page);
         // Both need the same class loader, or Spring 5 would define lock4j's proxy class twice.
         before = release.start(app(), "lock4j.primary-executor=" + RedisTemplateLockExecutor.class.getName());
         after = release.start(app());
@@ -66,6 +66,7 @@ class Lock4jTest {
         return new App()
                 .with(App.REDIS, "Lock", "RedisTemplateLock")
                 .beans(Jobs.class)
+                .withoutUrl(Database.serverUrl("redis") + "?fl.prefix=")
                 .set((App.BOOT == 2 ? "spring.redis.url=" : "spring.data.redis.url=") + Database.serverUrl("redis"));
     }
 

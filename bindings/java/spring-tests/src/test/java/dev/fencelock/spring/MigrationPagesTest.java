@@ -206,24 +206,26 @@ class MigrationPagesTest {
         void start() throws IOException {
             database = closeLater(new Database("postgresql"));
             database.run("DROP TABLE fencelock_fence"); // the plain lock needs no table
-            String url = Database.serverUrl("redis");
 
             String code = replace(section("Redis", "Before"), "lock:product", id + ":product");
             Release before = release(replace(code, "10, 10, TimeUnit.SECONDS", "50, 50, TimeUnit.MILLISECONDS"));
-            String property = (App.BOOT == 2 ? "spring.redis.url=" : "spring.data.redis.url=") + url;
-            old1 = before.start(app().with(App.REDIS), property);
-            old2 = before.start(app().with(App.REDIS), property);
+            old1 = before.start(app());
+            old2 = before.start(app());
             redis = old1.bean(StringRedisTemplate.class);
 
-            code = replace(section("Redis", "After"), "prefix=lock:", "prefix=" + id + ":");
-            newCode = replace(code, "redis://127.0.0.1/", url);
+            newCode = replace(section("Redis", "After"), "prefix: \"lock:", "prefix: \"" + id + ":");
             Release after = release(newCode);
             new1 = after.start(app());
             new2 = after.start(app());
         }
 
         private App app() {
-            return new App(database).beans(PausingJdbcTemplate.class);
+            String url = Database.serverUrl("redis");
+            return new App(database)
+                    .with(App.REDIS)
+                    .beans(PausingJdbcTemplate.class)
+                    .set((App.BOOT == 2 ? "spring.redis.url=" : "spring.data.redis.url=") + url)
+                    .withoutUrl(url + "?fl.prefix=" + id + ":");
         }
 
         @Override

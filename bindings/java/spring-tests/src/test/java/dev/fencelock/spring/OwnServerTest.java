@@ -135,10 +135,14 @@ class OwnServerTest {
 
     /** Checks that the application's own client sees the document of a lock. */
     private static void assertLocksInMongoDb(App prepared) {
+        assertLocksInMongoDb(prepared, "fencelock", "locks");
+    }
+
+    private static void assertLocksInMongoDb(App prepared, String database, String collection) {
         String name = UUID.randomUUID().toString();
         try (App app = prepared.start()) {
             MongoCollection<Document> locks =
-                    app.bean(MongoClient.class).getDatabase("fencelock").getCollection("locks");
+                    app.bean(MongoClient.class).getDatabase(database).getCollection(collection);
             assertEquals(0, locks.countDocuments(new Document("_id", name)));
             try (RustLock held = app.bean(Fencelock.class).acquire(name)) {
                 assertEquals(1, locks.countDocuments(new Document("_id", name)));
@@ -150,6 +154,13 @@ class OwnServerTest {
     void theUriOfAReplicaSet() {
         String url = Database.serverUrl("mongodb").replaceAll("&fl\\.[^&]*", "");
         assertLocksInMongoDb(app("Mongo", MONGODB, "uri=" + url + "&maxLifeTimeMS=9000"));
+    }
+
+    @Test
+    void theCollectionNeedsNoUrl() {
+        String url = Database.serverUrl("mongodb").replaceAll("&fl\\.[^&]*", "");
+        App app = app("Mongo", MONGODB, "uri=" + url).set("fencelock.collection=shop.leases");
+        assertLocksInMongoDb(app, "shop", "leases");
     }
 
     @Test

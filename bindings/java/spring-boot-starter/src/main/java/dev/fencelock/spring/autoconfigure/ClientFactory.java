@@ -41,6 +41,10 @@ final class ClientFactory {
         try {
             return connect(urlOf(context), properties, "Spring Boot's properties");
         } catch (InvalidArgumentException error) {
+            if (error.getMessage().matches("(?s)(option `)?(prefix|collection|replicas)\\b.*")) {
+                // A URL wouldn't fix these properties.
+                throw error;
+            }
             throw needsUrl("fencelock can't use the application's own server: " + error.getMessage());
         }
     }
@@ -51,9 +55,17 @@ final class ClientFactory {
         if (StringUtils.hasText(properties.getReplicas())) {
             options = options.replicas(properties.getReplicas());
         }
+        String place = ServerUrl.withoutSecrets(url) + " (from " + origin + ")";
+        if (properties.getPrefix() != null) {
+            options = options.prefix(properties.getPrefix());
+            place += ", with fencelock.prefix=\"" + properties.getPrefix() + "\"";
+        }
+        if (StringUtils.hasText(properties.getCollection())) {
+            options = options.collection(properties.getCollection());
+            place += ", with fencelock.collection=" + properties.getCollection();
+        }
         Fencelock client = Fencelock.connect(url, options.lazy(true));
-        LogFactory.getLog(ClientFactory.class)
-                .info("fencelock keeps its locks in " + ServerUrl.withoutSecrets(url) + " (from " + origin + ")");
+        LogFactory.getLog(ClientFactory.class).info("fencelock keeps its locks in " + place);
         return client;
     }
 

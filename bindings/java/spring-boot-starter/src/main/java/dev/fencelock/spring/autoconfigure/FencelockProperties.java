@@ -2,10 +2,7 @@ package dev.fencelock.spring.autoconfigure;
 
 import java.time.Duration;
 import org.springframework.boot.context.properties.ConfigurationProperties;
-import org.springframework.boot.context.properties.bind.Binder;
-import org.springframework.boot.context.properties.source.InvalidConfigurationPropertyValueException;
 import org.springframework.core.Ordered;
-import org.springframework.core.env.Environment;
 
 /** Configuration properties of fencelock. */
 @ConfigurationProperties("fencelock")
@@ -27,6 +24,18 @@ public class FencelockProperties {
 
     /** Password for the backend, which replaces the one in the URL and needs no percent-encoding. */
     private String password;
+
+    /**
+     * Prefix of the keys in Redis, which is "fencelock:" by default. An empty value means no prefix.
+     * Overrides fl.prefix in the URL.
+     */
+    private String prefix;
+
+    /**
+     * Collection that keeps the locks in MongoDB, as database.collection, which is fencelock.locks by
+     * default. Overrides fl.collection in the URL.
+     */
+    private String collection;
 
     /**
      * Number of Redis replicas that must acknowledge a lock before it counts, or "auto" for one
@@ -55,15 +64,6 @@ public class FencelockProperties {
         return time.trim().matches("[+-]?0*[1-9]\\d*");
     }
 
-    public static void checkUnits(Environment environment) {
-        for (String name : new String[] {"fencelock.timeout", "fencelock.ttl"}) {
-            String time = Binder.get(environment).bind(name, String.class).orElse("");
-            if (lacksUnit(time)) {
-                throw new InvalidConfigurationPropertyValueException(name, time, "Add a unit, as in 500ms or 30s");
-            }
-        }
-    }
-
     public String getUrl() {
         return url;
     }
@@ -86,6 +86,22 @@ public class FencelockProperties {
 
     public void setPassword(String password) {
         this.password = password;
+    }
+
+    public String getPrefix() {
+        return prefix;
+    }
+
+    public void setPrefix(String prefix) {
+        this.prefix = prefix;
+    }
+
+    public String getCollection() {
+        return collection;
+    }
+
+    public void setCollection(String collection) {
+        this.collection = collection;
     }
 
     public String getReplicas() {

@@ -1,0 +1,82 @@
+package dev.fencelock.spring;
+
+import dev.fencelock.InvalidArgumentException;
+import dev.fencelock.spring.autoconfigure.FencelockProperties;
+import java.util.Arrays;
+import java.util.List;
+import java.util.Objects;
+import java.util.stream.Collectors;
+import java.util.stream.StreamSupport;
+import org.springframework.boot.context.properties.bind.Binder;
+import org.springframework.boot.context.properties.source.ConfigurationPropertyName;
+import org.springframework.boot.context.properties.source.ConfigurationPropertySource;
+import org.springframework.boot.context.properties.source.ConfigurationPropertySources;
+import org.springframework.boot.context.properties.source.InvalidConfigurationPropertyValueException;
+import org.springframework.boot.context.properties.source.IterableConfigurationPropertySource;
+import org.springframework.core.env.Environment;
+import org.springframework.core.env.PropertySource;
+import org.springframework.core.env.SystemEnvironmentPropertySource;
+
+/** Fails the startup if Spring would ignore a property, or take its seconds for milliseconds. */
+final class PropertyCheck {
+    private static final ConfigurationPropertyName ROOT = ConfigurationPropertyName.of("fencelock");
+
+    private static final List<String> KNOWN = Arrays.asList(
+            "url",
+            "username",
+            "password",
+            "prefix",
+            "collection",
+            "replicas",
+            "timeout",
+            "ttl",
+            "order",
+            "evict-stale",
+            "jdbc.initialize-schema",
+            "jdbc.allow-lazy-routing");
+
+    /** The sources that aren't files. Others use the prefix there, as in FENCELOCK_TOKEN and -Dfencelock.tmpdir. */
+    private static final List<String> UNCHECKED_SOURCES =
+            Arrays.asList("systemEnvironment", "systemProperties", "spring.application.json", "defaultProperties");
+
+    private PropertyCheck() {}
+
+    static void run(Environment environment) {
+        checkNames(environment);
+        for (String name : new String[] {"fencelock.timeout", "fencelock.ttl"}) {
+            String time = Binder.get(environment).bind(name, String.class).orElse("");
+            if (FencelockProperties.lacksUnit(time)) {
+                throw new InvalidConfigurationPropertyValueException(name, time, "Add a unit, as in 500ms or 30s");
+            }
+        }
+    }
+
+    /** Shows no value, unlike the report for {@code ignoreUnknownFields}, because it could be a password. */
+    private static void checkNames(Environment environment) {
+        String unknown = StreamSupport.stream(
+                        ConfigurationPropertySources.get(environment).spliterator(), false)
+                .filter(PropertyCheck::isChecked)
+                .flatMap(source -> ((IterableConfigurationPropertySource) source)
+                        .stream().filter(PropertyCheck::isUnknown).map(source::getConfigurationProperty))
+                .filter(Objects::nonNull)
+                .map(property -> "unknown property " + property.getName() + " (" + property.getOrigin() + ")")
+                .collect(Collectors.joining("; "));
+        if (!unknown.isEmpty()) {
+            throw new InvalidArgumentException(unknown + ". fencelock has the properties " + String.join(", ", KNOWN)
+                    + ". Other options belong in the URL, in @Locked or in LockOptions, and fencelock.tmpdir needs -D");
+        }
+    }
+
+    private static boolean isChecked(ConfigurationPropertySource source) {
+        Object underlying = source.getUnderlyingSource();
+        return source instanceof IterableConfigurationPropertySource
+                && underlying instanceof PropertySource
+                && !(underlying instanceof SystemEnvironmentPropertySource)
+                && !UNCHECKED_SOURCES.contains(((PropertySource<?>) underlying).getName());
+    }
+
+    /** Ignores case, dashes and underscores, as Spring does. */
+    private static boolean isUnknown(ConfigurationPropertyName name) {
+        return ROOT.isAncestorOf(name) && KNOWN.stream().map(ROOT::append).noneMatch(name::equals);
+    }
+}

@@ -1,0 +1,167 @@
+package dev.fencelock.spring;
+
+import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
+
+import dev.fencelock.Fencelock;
+import dev.fencelock.RustLock;
+import dev.fencelock.spring.autoconfigure.FencelockProperties;
+import java.io.IOException;
+import java.io.InputStream;
+import java.net.URI;
+import java.nio.charset.StandardCharsets;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.nio.file.Paths;
+import java.util.Arrays;
+import java.util.HashMap;
+import java.util.Map;
+import java.util.Set;
+import java.util.TreeSet;
+import java.util.UUID;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
+import org.springframework.core.env.MapPropertySource;
+import org.springframework.core.env.StandardEnvironment;
+import org.springframework.core.env.SystemEnvironmentPropertySource;
+import org.springframework.data.redis.core.StringRedisTemplate;
+import org.springframework.util.StreamUtils;
+
+/** Tests the properties in configuration files. */
+class PropertiesTest {
+    @TempDir
+    Path folder;
+
+    /** Prepares an application with one file, in whose text a bar separates the lines. */
+    private App withFile(String name, String text) throws IOException {
+        Files.write(folder.resolve(name), Arrays.asList(text.split("\\|")));
+        return new App()
+                .set("spring.config.location=" + folder.toUri(), "spring.profiles.active=live")
+                .set("logging.level.root=off");
+    }
+
+    private static App onOwnRedis(App app) {
+        URI server = URI.create(Database.serverUrl("redis"));
+        String redis = App.BOOT == 2 ? "spring.redis." : "spring.data.redis.";
+        return app.with(App.REDIS)
+                .set("fencelock.url", redis + "host=" + server.getHost(), redis + "port=" + server.getPort());
+    }
+
+    @ParameterizedTest
+    @CsvSource({
+        "application.properties, fencelock.prefix=lock:, lock:",
+        "application.properties, fencelock.prefix=, ''",
+        "application.properties, fencelock.ttl=5s, fencelock:",
+        "application.yml, fencelock:|  prefix: \"\", ''",
+        "application.yml, fencelock:|  prefix:, ''"
+    })
+    void thePrefixNeedsNoUrl(String file, String text, String prefix) throws IOException {
+        String name = UUID.randomUUID().toString();
+        try (App app = onOwnRedis(withFile(file, text)).start();
+                RustLock held = app.bean(Fencelock.class).acquire(name)) {
+            assertThat(app.bean(StringRedisTemplate.class).hasKey(prefix + name))
+                    .isTrue();
+        }
+    }
+
+    @Test
+    void thePrefixOverridesTheUrl() {
+        String name = UUID.randomUUID().toString();
+        App prepared = onOwnRedis(new App()).set("fencelock.url=" + Database.serverUrl("redis") + "?fl.prefix=url:");
+        try (App app = prepared.set("fencelock.prefix=").start();
+                RustLock held = app.bean(Fencelock.class).acquire(name)) {
+            assertThat(app.bean(StringRedisTemplate.class).hasKey(name)).isTrue();
+        }
+    }
+
+    @ParameterizedTest
+    @CsvSource({"fencelock.prefix={a}{b}, prefix is", "fencelock.collection=shop.locks, `collection` is not supported"})
+    void aWrongPrefixOrCollectionDoesNotAskForAUrl(String line, String reason) throws IOException {
+        assertThatThrownBy(onOwnRedis(withFile("application.properties", line))::start)
+                .hasMessageContaining(reason)
+                .hasMessageNotContaining("fencelock.url");
+    }
+
+    @ParameterizedTest
+    @CsvSource({
+        "application.properties, fencelock.pasword=s3cret, fencelock.pasword",
+        "application.properties, fencelock.tmpdir=s3cret, fencelock.tmpdir",
+        "application.properties, fencelock.url.host=s3cret, fencelock.url.host",
+        "application.properties, fencelock.jdbc=s3cret, fencelock.jdbc",
+        "application.properties, fencelock.prefx=, fencelock.prefx",
+        "application-live.properties, fencelock.max-hold=s3cret, fencelock.max-hold",
+        "application.yml, fencelock:|  jdbc:|    schema: s3cret, fencelock.jdbc.schema",
+        "application-live.yaml, fencelock:|  urls:|    - s3cret, fencelock.urls[0]"
+    })
+    void anUnknownPropertyStopsTheStart(String file, String text, String name) throws IOException {
+        // Without a URL the client fails too, and its error mustn't hide the cause.
+        assertThatThrownBy(withFile(file, text).set("fencelock.url")::start)
+                .hasMessageContainingAll("unknown property " + name + " (", file, "password, prefix")
+                .hasMessageNotContaining("s3cret");
+    }
+
+    @ParameterizedTest
+    @CsvSource({
+        "application.properties, fencelock.evictStale=true|fencelock.jdbc.allow_lazy_routing=true",
+        "application.properties, fencelock.EVICT_STALE=true|fencelock.url=overridden|fencelock.collection=",
+        "application.yml, fencelock:|  evict-stale: true|  ttl:|fencelock-admin:|  port: 1"
+    })
+    void otherSpellingsAndEmptyValuesPass(String file, String text) throws IOException {
+        try (App app = withFile(file, text).start()) {
+            assertThat(app.bean(FencelockProperties.class).isEvictStale()).isTrue();
+        }
+    }
+
+    @Test
+    void environmentVariablesAndSystemPropertiesPass() {
+        Map<String, Object> variables = new HashMap<>();
+        variables.put("FENCELOCK_URL", "memory:");
+        variables.put("FENCELOCK_PREFIX", "");
+        variables.put("FENCELOCK_TOKEN", "7");
+        variables.put("FENCELOCK_SERVICE_HOST", "10.0.0.1");
+        variables.put("FENCELOCK_PORT_80_TCP", "tcp://10.0.0.1:80");
+        variables.put("SPRING_APPLICATION_JSON", "{\"fencelock\": {\"name\": \"job\"}}");
+        Map<String, Object> system = new HashMap<>();
+        system.put("fencelock.tmpdir", "/var/tmp");
+        StandardEnvironment environment = new StandardEnvironment();
+        environment.getPropertySources().addLast(new MapPropertySource("systemProperties", system));
+        environment.getPropertySources().addLast(new SystemEnvironmentPropertySource("systemEnvironment", variables));
+        try (App app = new App()
+                .set("fencelock.url")
+                .customize(builder -> builder.environment(environment))
+                .start()) {
+            assertThat(app.bean(FencelockProperties.class).getPrefix()).isEmpty();
+            assertThat(environment.getProperty("fencelock.name")).isEqualTo("job");
+        }
+    }
+
+    private static Set<String> find(String pattern, String text) {
+        Set<String> found = new TreeSet<>();
+        for (Matcher match = Pattern.compile(pattern).matcher(text); match.find(); ) {
+            found.add(match.group(1));
+        }
+        return found;
+    }
+
+    @Test
+    void eachPropertyIsDocumentedAndPasses() throws IOException {
+        Set<String> names;
+        String file = "/META-INF/spring-configuration-metadata.json";
+        try (InputStream metadata = FencelockProperties.class.getResourceAsStream(file)) {
+            String text = StreamUtils.copyToString(metadata, StandardCharsets.UTF_8);
+            names = find("\"name\": \"(fencelock\\.(?!jdbc\")[^\"]*)", text);
+        }
+        String rows = Files.readAllLines(Paths.get("../spring-boot-starter/README.md")).stream()
+                .filter(line -> line.startsWith("| `fencelock."))
+                .reduce("", (all, row) -> all + row.split("\\|")[1]);
+        assertThat(find("`(.*?)`", rows)).isEqualTo(names).contains("fencelock.collection");
+        withFile("application.properties", String.join("=|", names) + "=")
+                .set("fencelock.order=1", "fencelock.evict-stale=false", "fencelock.jdbc.allow-lazy-routing=false")
+                .start()
+                .close();
+    }
+}
