@@ -73,7 +73,8 @@ pub(crate) fn ask(question: &str) -> Option<bool> {
     if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
         return None;
     }
-    let _ = write!(io::stderr(), "{} [y/N] ", escape(question));
+    // A single call, so that the echo of an early answer doesn't split the question.
+    let _ = io::stderr().write_all(format!("{} [y/N] ", escape(question)).as_bytes());
     let mut answer = String::new();
     io::stdin().read_line(&mut answer).ok()?;
     Some(matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes"))
