@@ -20,7 +20,7 @@ mkdir -p "$prefix"/{bin,share/man/man1,share/bash-completion/completions} \
 rm -f "$prefix/bin/$program"
 cp "$built/$program" "$prefix/bin/"
 "$command" man >"$prefix/share/man/man1/fencelock.1"
-for page in run ls inspect break wait fence; do
+for page in run ls inspect break wait top doctor fence; do
     "$command" man "$page" >"$prefix/share/man/man1/fencelock-$page.1"
 done
 "$command" completions bash >"$prefix/share/bash-completion/completions/fencelock"

@@ -1,6 +1,6 @@
 //! Waiting for the lock, with the options of flock(1).
 
-use fencelock::{CallTimeout, Client, ErrorKind, Lease, LockOptions};
+use fencelock::{CallTimeout, Client, Error, ErrorKind, Lease, LockOptions};
 use tokio::sync::oneshot;
 
 use crate::connect;
@@ -11,8 +11,8 @@ use crate::system::{Signal, Signals};
 /// The result of waiting for the lock.
 pub(crate) enum AcquireOutcome {
     Held(Lease),
-    /// Another program holds the lock.
-    Busy,
+    /// Another program holds the lock. The error names that program.
+    Busy(Error),
     /// A signal ended the wait. Nothing is left behind.
     Interrupted(Signal),
 }
@@ -46,13 +46,13 @@ pub(crate) async fn acquire(
     if let Ok(signal) = interrupted.try_recv() {
         if let Ok(lease) = acquired {
             lease.skip_min_hold();
-            let _ = lease.release().await;
+            let _ = lease.release_after_block().await;
         }
         return Ok(AcquireOutcome::Interrupted(signal));
     }
     match acquired {
         Ok(lease) => Ok(AcquireOutcome::Held(lease)),
-        Err(error) if error.kind() == ErrorKind::Timeout => Ok(AcquireOutcome::Busy),
+        Err(error) if error.kind() == ErrorKind::Timeout => Ok(AcquireOutcome::Busy(error)),
         Err(error) => Err(error.into()),
     }
 }

@@ -35,8 +35,8 @@ const PROCESSES: &[(&str, &str)] = &[
     ),
     (
         "Signals",
-        "TERM, INT, QUIT, TSTP and CONT go to the command and to the processes that it started, \
-         and HUP, USR1, USR2, ALRM and WINCH to the command alone. A signal that is ignored when \
+        "INT, QUIT, TSTP and CONT go to the command and to the processes that it started, and \
+         TERM, HUP, USR1, USR2, ALRM and WINCH to the command alone. A signal that is ignored when \
          fencelock starts (nohup) stays ignored. A signal for a whole cgroup reaches the command \
          twice, so set KillMode=mixed in systemd.",
     ),
@@ -50,12 +50,17 @@ const PROCESSES: &[(&str, &str)] = &[
     ),
     (
         "Without one (cron, services, containers)",
-        "the command runs in its own process group, so a signal for fencelock's group reaches the \
-         job once. A helper process (/bin/sh) kills the command's group if fencelock dies.",
+        "the command runs in its own process group, so a signal for fencelock's group is forwarded \
+         like one for fencelock alone. A helper process (/bin/sh) kills the command's group if \
+         fencelock dies.",
     ),
     (
         "When the lock is lost",
         "all processes of the job get TERM and CONT, and KILL after --grace.",
+    ),
+    (
+        "At --max-hold",
+        "the job is stopped in the same way, but the lock stays held until the job has ended.",
     ),
     ("When the command ends normally", "the lock is released, and background processes continue."),
     (
@@ -72,7 +77,8 @@ const PROCESSES: &[(&str, &str)] = &[
     (
         "On Windows",
         "the command and its descendants run in a job object, and are terminated immediately when \
-         the lock is lost or fencelock is killed. The console sends Ctrl-C to all of them.",
+         the lock is lost or reaches --max-hold, or fencelock is killed. The console sends Ctrl-C \
+         to all of them.",
     ),
 ];
 

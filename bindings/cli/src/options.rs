@@ -12,6 +12,11 @@ use crate::exit::{COMMON_EXIT_CODES, CONFLICT, CliError, Exit, RUN_EXIT_CODES, S
 use crate::output;
 use crate::time;
 
+/// The same minimum as for the core's `max_hold`.
+const SHORTEST_MAX_HOLD: Duration = Duration::from_millis(100);
+/// The time after `--max-hold` and `--grace` at which the core ends the lease, should `run` hang.
+const BACKSTOP_MARGIN: Duration = Duration::from_secs(5);
+
 /// Run a command while holding a distributed lock, and manage locks.
 ///
 /// Use Redis, MongoDB or ZooKeeper to lock across hosts, or files to lock on one machine.
@@ -40,12 +45,13 @@ pub(crate) enum Command {
     /// lock while the command runs, and releases it when the command ends. After a normal exit,
     /// processes that the command left in the background don't keep the lock.
     ///
-    /// fencelock forwards TERM, INT, HUP and QUIT, and keeps the lock while the job winds down. It
-    /// waits for the command, and then up to --grace for the processes that the command started,
-    /// and kills any that remain before it releases the lock.
+    /// fencelock forwards TERM, INT, HUP and QUIT, and keeps the lock while the job winds down.
+    /// TERM and HUP go to the command first, and to the processes that it started once it has
+    /// ended. fencelock waits up to --grace for those processes, and kills any that remain before
+    /// it releases the lock.
     ///
-    /// If the lock is lost, the command and all processes that it started get TERM, and KILL after
-    /// --grace.
+    /// If the lock is lost or reaches --max-hold, the command and all processes that it started get
+    /// TERM, and KILL after --grace.
     Run(Run),
     /// List the locks that have holders or waiters
     Ls(Ls),
@@ -132,9 +138,10 @@ pub(crate) struct Run {
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = time::parse, allow_hyphen_values = true)]
     ttl: Duration,
 
-    /// Give up the lock, and stop the command, after holding it for this long (at least 100ms)
+    /// Stop the job after holding the lock for this long (at least 100ms). The lock stays held
+    /// until the job has ended, which can take another --grace
     #[arg(long, value_name = "TIME", value_parser = time::parse, allow_hyphen_values = true)]
-    max_hold: Option<Duration>,
+    pub(crate) max_hold: Option<Duration>,
 
     /// Keep the lock for at least this long after acquiring it, so that a job that all hosts start
     /// at the same time runs only once, even if it is short or fails
@@ -154,8 +161,8 @@ pub(crate) struct Run {
     limit: Option<u32>,
 
     /// Grace period before KILL, for the processes that outlive a signalled command, and for the
-    /// whole job when the lock is lost. After a loss, another program may hold the lock during this
-    /// time, and only the token protects your data
+    /// whole job at --max-hold or a loss. After a loss, another program may hold the lock during
+    /// this time, and only the token protects your data
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = time::parse, allow_hyphen_values = true)]
     pub(crate) grace: Duration,
 
@@ -194,8 +201,15 @@ impl Run {
         }
     }
 
+    pub(crate) fn check_max_hold(&self) -> Result<(), CliError> {
+        let Some(short) = self.max_hold.filter(|it| *it < SHORTEST_MAX_HOLD) else { return Ok(()) };
+        Err(CliError::new(USAGE, format!("--max-hold is {short:?}; expected at least 100 ms")))
+    }
+
     pub(crate) fn lock_options(&self) -> LockOptions {
-        let options = LockOptions::new().ttl(self.ttl).max_hold(self.max_hold);
+        let time_to_stop = self.grace.saturating_add(BACKSTOP_MARGIN);
+        let backstop = self.max_hold.map(|max_hold| max_hold.saturating_add(time_to_stop));
+        let options = LockOptions::new().ttl(self.ttl).max_hold(backstop);
         let options = options.min_hold(self.min_hold);
         match self.limit {
             Some(limit) => options.limit(limit),

@@ -3,17 +3,20 @@
 use std::ffi::OsString;
 use std::io;
 use std::process::{Command, ExitStatus};
+use std::time::Duration;
 
 use fencelock::{Client, ErrorKind, Lease};
+use tokio::time::{Instant, timeout_at};
 
 use crate::acquire::{AcquireOutcome, acquire, connect_or_interrupt};
 use crate::exit::{self, CliError, Exit};
 use crate::options::Run;
-use crate::output;
 use crate::system::{Child, Signals, exit_for, stop, watch};
+use crate::{output, time};
 
 pub(crate) async fn run(url: &str, options: Run) -> Result<Exit, CliError> {
     options.argv()?;
+    options.check_max_hold()?;
     let mut signals = Signals::listen().map_err(|e| CliError::system("signals", e))?;
     let client = match connect_or_interrupt(url, &mut signals).await? {
         Ok(client) => client,
@@ -32,14 +35,21 @@ async fn acquire_and_run(
     let (lock, wait_options) = (options.lock_options(), &options.wait_options);
     let lease = match acquire(client, &options.name, lock, wait_options, &mut signals).await? {
         AcquireOutcome::Held(lease) => lease,
-        // No message, as in flock(1): the exit code is enough.
-        AcquireOutcome::Busy => return Ok(Exit::Code(wait_options.conflict_exit_code)),
+        // A skipped run is silent, as in flock(1), but a timeout would look like a failed command.
+        AcquireOutcome::Busy(error) => {
+            let code = wait_options.conflict_exit_code;
+            return match wait_options.timeout() {
+                Some(Duration::ZERO) => Ok(Exit::Code(code)),
+                _ => Err(CliError::new(code, error.to_string())),
+            };
+        }
         AcquireOutcome::Interrupted(signal) => return Ok(Exit::Signal(signal)),
     };
+    let max_hold_end = options.max_hold.and_then(|max_hold| Instant::now().checked_add(max_hold));
     // A signal may have arrived with the grant, and there is no command yet that could get it.
     if let Some(signal) = signals.arrived_fatal().await {
         lease.skip_min_hold();
-        let _ = lease.release().await;
+        let _ = lease.release_after_block().await;
         return Ok(Exit::Signal(signal));
     }
     // This process may have been stopped between the grant and now.
@@ -48,26 +58,42 @@ async fn acquire_and_run(
         Ok(child) => child,
         Err(error) => {
             lease.skip_min_hold();
-            let _ = lease.release().await;
+            let _ = lease.release_after_block().await;
             return Err(error);
         }
     };
-    let status = match watch(&mut child, &lease, &mut signals, options.grace).await? {
-        ChildOutcome::Exited(status) => status,
-        ChildOutcome::Lost => {
-            let text = format!("lock {:?} is lost; stopping the command", options.name);
-            let report = output::report_in_background(&text);
+    let must_stop = async || match max_hold_end {
+        Some(end) => drop(timeout_at(end, lease.lost()).await),
+        None => lease.lost().await,
+    };
+    match watch(&mut child, must_stop, &mut signals, options.grace).await? {
+        ChildOutcome::Exited(status) => release(&lease, exit_for(status)).await,
+        ChildOutcome::MustStop => {
+            let planned = options.max_hold.filter(|_| lease.is_held());
+            let reason = match planned {
+                Some(max_hold) => format!(
+                    "the lease has reached its --max-hold of {}; stopping the command",
+                    time::format(max_hold)
+                ),
+                None => {
+                    "the lease is lost; stopping the command, because others may hold the lock now"
+                        .into()
+                }
+            };
+            let report =
+                output::report_in_background(&format!("lock {:?}: {reason}", options.name));
             stop(&mut child, &mut signals, options.grace).await?;
             report.wait();
-            return Ok(Exit::Code(exit::LOST));
+            let end = Exit::Code(exit::LOST);
+            if planned.is_some() { release(&lease, end).await } else { Ok(end) }
         }
-    };
-    release(&lease, status).await
+    }
 }
 
 pub(crate) enum ChildOutcome {
     Exited(ExitStatus),
-    Lost,
+    /// The lock is lost, or has reached `--max-hold`.
+    MustStop,
 }
 
 fn command(argv: &[OsString], lease: &Lease) -> Result<Command, CliError> {
@@ -97,9 +123,8 @@ pub(crate) fn spawn(command: &mut Command) -> Result<std::process::Child, CliErr
     })
 }
 
-async fn release(lease: &Lease, status: ExitStatus) -> Result<Exit, CliError> {
-    let end = exit_for(status);
-    match lease.release().await {
+async fn release(lease: &Lease, end: Exit) -> Result<Exit, CliError> {
+    match lease.release_after_block().await {
         Ok(()) => Ok(end),
         Err(error) if error.kind() == ErrorKind::Lost => {
             output::report(&error.to_string());

@@ -45,10 +45,10 @@ async fn acquire_and_release(
     let (state, code) =
         match acquire(client, name, LockOptions::new(), wait_options, &mut signals).await? {
             AcquireOutcome::Held(lease) => {
-                lease.release().await?;
+                lease.release_after_block().await?;
                 ("free", SUCCESS)
             }
-            AcquireOutcome::Busy => ("held", wait_options.conflict_exit_code),
+            AcquireOutcome::Busy(_) => ("held", wait_options.conflict_exit_code),
             AcquireOutcome::Interrupted(signal) => return Ok(Exit::Signal(signal)),
         };
     if options.format.json {

@@ -10,7 +10,6 @@ use std::process::{Command, ExitCode, ExitStatus};
 use std::ptr::null;
 use std::time::Duration;
 
-use fencelock::Lease;
 use tokio::signal::windows::{CtrlBreak, CtrlC, CtrlClose, ctrl_break, ctrl_c, ctrl_close};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -114,17 +113,17 @@ fn set_limits(job: &OwnedHandle, flags: u32) -> io::Result<()> {
     }
 }
 
-/// Waits until the command ends or the lock is lost.
+/// Waits until the command ends or `must_stop` returns.
 pub(crate) async fn watch(
     child: &mut Child,
-    lease: &Lease,
+    must_stop: impl AsyncFn(),
     _: &mut Signals,
     _: Duration,
 ) -> Result<ChildOutcome, CliError> {
     let status = tokio::select! {
         biased;
         status = &mut child.status => status.unwrap_or_else(|error| Err(io::Error::other(error))),
-        () = lease.lost() => return Ok(ChildOutcome::Lost),
+        () = must_stop() => return Ok(ChildOutcome::MustStop),
     };
     let status = status.map_err(|error| CliError::system("waiting for the command", error))?;
     // As on Unix, processes that the command has left in the background continue.

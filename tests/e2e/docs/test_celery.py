@@ -2,6 +2,8 @@
 
 import os
 import signal
+import sys
+from collections.abc import Callable
 from dataclasses import dataclass
 
 import pages
@@ -104,6 +106,42 @@ def test_a_job_runs_again_if_its_process_is_stopped(
     service.wait_for("SUCCESS")
     assert service.events("begin", "end", "SUCCESS") == ["begin", "begin", "end", "SUCCESS"]
     assert service.state(recipe.lock) == "free"
+
+
+POOL = """
+import concurrent.futures, signal
+from steps import report, work
+
+if __name__ == "__main__":
+    with concurrent.futures.ProcessPoolExecutor(1) as pool:
+        step = pool.submit(work)
+        signal.signal(signal.SIGTERM, lambda *_: report("stopping"))
+        report("ready")
+        step.result()
+    report("SUCCESS")
+"""
+
+
+@pytest.mark.parametrize("job", ["-m celery -A page worker --pool=prefork -c2", "pool.py"])
+@pytest.mark.parametrize("send", [os.kill, os.killpg], ids=["process", "group"])
+def test_g13_under_the_cli_a_worker_finishes_its_step_after_term(
+    service: Service, job: str, send: Callable[[int, int], None]
+) -> None:
+    service.write("pool.py", POOL)
+    if "celery" in job:
+        call(service, SHIP, SHIP.enqueue)
+    cli = [str(programs.INSTALLED / "bin" / "fencelock"), "--url", service.url]
+    run = service.start(*cli, "run", "worker", "--", sys.executable, *job.split())
+    service.wait_for("begin")
+    if "celery" not in job:
+        service.wait_for("ready")
+    send(run.pid, signal.SIGTERM)
+    service.wait_for("stopping")
+    assert service.state("worker") == "held"
+    service.proceed()
+    assert run.wait(programs.LIMIT) == 0
+    assert service.events(*STEPS) == ["begin", "end", "SUCCESS"]
+    assert service.state("worker") == "free"
 
 
 def test_the_next_worker_runs_a_job_after_term_for_all_processes(service: Service) -> None:

@@ -27,16 +27,16 @@ pub(crate) struct Child {
     is_stopped: bool,
     is_stop_requested: bool,
     pub(super) signalled: Signalled,
-    /// The start of the grace period. A loss during that period doesn't extend it.
+    /// The start of the grace period. A loss or `--max-hold` in that period doesn't extend it.
     pub(super) grace_start: Option<Instant>,
 }
 
 /// The processes that have received a signal which asks them to end.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Signalled {
     None,
-    /// Only the command gets HUP, because many programs take HUP as a request to reload.
-    Command,
+    /// Only the command has got this TERM or HUP. The other processes get it when the command ends.
+    Command(Signal),
     All,
 }
 

@@ -30,7 +30,7 @@ pub(super) async fn wind_down(
     match child.signalled {
         Signalled::None if status.signal().is_none() => return Ok(()),
         Signalled::None => child.send_signal_to_all(Signal::TERM),
-        Signalled::Command => child.send_signal_to_all(Signal::HUP),
+        Signalled::Command(signal) => child.send_signal_to_all(signal),
         Signalled::All => {}
     }
     if wait_or_kill(child, signals, grace).await? {
@@ -39,7 +39,7 @@ pub(super) async fn wind_down(
     Ok(())
 }
 
-/// Stops the command and all processes that it started, after the lock was lost.
+/// Stops the command and all processes that it started, after a loss or at `--max-hold`.
 pub(crate) async fn stop(
     child: &mut Child,
     signals: &mut Signals,

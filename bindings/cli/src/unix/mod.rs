@@ -10,7 +10,6 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::{ExitCode, ExitStatus};
 use std::time::Duration;
 
-use fencelock::Lease;
 pub(crate) use rustix::process::Signal;
 
 pub(crate) use self::child::Child;
@@ -24,16 +23,16 @@ const SIGNAL_BASE: u8 = 128;
 /// The signals that ask a job to end.
 const END_REQUESTS: [Signal; 4] = [Signal::TERM, Signal::INT, Signal::HUP, Signal::QUIT];
 
-/// Passes signals on until the job ends or the lock is lost. After a signal, the job also includes
-/// the processes that outlive the command, for up to `grace`.
+/// Passes signals on until the job ends or `must_stop` returns. After a signal, the job also
+/// includes the processes that outlive the command, for up to `grace`.
 pub(crate) async fn watch(
     child: &mut Child,
-    lease: &Lease,
+    must_stop: impl AsyncFn(),
     signals: &mut Signals,
     grace: Duration,
 ) -> Result<ChildOutcome, CliError> {
-    let ChildOutcome::Exited(status) = watch_command(child, lease, signals).await? else {
-        return Ok(ChildOutcome::Lost);
+    let ChildOutcome::Exited(status) = watch_command(child, &must_stop, signals).await? else {
+        return Ok(ChildOutcome::MustStop);
     };
     // A signal for the whole group or cgroup may have ended the command before fencelock read it.
     for received in signals.arrived().await {
@@ -45,14 +44,14 @@ pub(crate) async fn watch(
         ended = grace::wind_down(child, status, signals, grace) => {
             ended.map(|()| ChildOutcome::Exited(status))
         }
-        () = lease.lost() => Ok(ChildOutcome::Lost),
+        () = must_stop() => Ok(ChildOutcome::MustStop),
     }
 }
 
-/// Passes signals on until the command ends or the lock is lost.
+/// Passes signals on until the command ends or `must_stop` returns.
 async fn watch_command(
     child: &mut Child,
-    lease: &Lease,
+    must_stop: impl AsyncFn(),
     signals: &mut Signals,
 ) -> Result<ChildOutcome, CliError> {
     // Until its exec, the command was a copy of fencelock, with fencelock's signal handlers. So it
@@ -72,9 +71,9 @@ async fn watch_command(
                     return Ok(ChildOutcome::Exited(status));
                 }
             }
-            // The command may have ended before the loss, if this process was stopped meanwhile.
-            () = lease.lost() => {
-                return Ok(child.try_wait()?.map_or(ChildOutcome::Lost, ChildOutcome::Exited));
+            // The command may have ended earlier, if this process was stopped meanwhile.
+            () = must_stop() => {
+                return Ok(child.try_wait()?.map_or(ChildOutcome::MustStop, ChildOutcome::Exited));
             }
         }
     }
@@ -87,20 +86,26 @@ fn forward(
     signal: Signal,
     already_received: bool,
 ) -> Result<Option<ExitStatus>, CliError> {
+    let mut is_for_all = already_received;
     match signal {
         Signal::CHILD => {}
         _ if already_received => {}
+        // The command may want to shut its workers down itself.
+        Signal::TERM if child.grace_start.is_none() => child.send_signal(signal),
         Signal::TERM | Signal::INT | Signal::QUIT | Signal::TSTP | Signal::CONT => {
             child.send_signal_to_all(signal);
+            is_for_all = true;
         }
         _ => child.send_signal(signal),
     }
     match signal {
         Signal::TSTP => child.request_stop(),
-        Signal::HUP if !already_received => {
-            child.signalled = child.signalled.max(Signalled::Command)
+        Signal::TERM if !is_for_all => child.signalled = Signalled::Command(signal),
+        _ if child.signalled == Signalled::Command(Signal::TERM) => {}
+        Signal::HUP if !is_for_all && child.signalled == Signalled::None => {
+            child.signalled = Signalled::Command(signal);
         }
-        _ if END_REQUESTS.contains(&signal) => child.signalled = Signalled::All,
+        _ if is_for_all && END_REQUESTS.contains(&signal) => child.signalled = Signalled::All,
         _ => {}
     }
     let status = child.try_wait()?;

@@ -97,7 +97,11 @@ fn exit_codes_are_those_of_flock() {
         assert_eq!(ours.code(), code, "run {options:?} {command:?}: {ours:?}");
         assert_eq!(ours.output, theirs.output);
         // No message where flock has none, because cron sends a mail for each message.
-        assert_eq!(ours.errors.is_empty(), theirs.errors.is_empty(), "{ours:?} {theirs:?}");
+        // The exception is a wait that times out, which would look like a failure of the command.
+        let has_waited =
+            is_held && options.iter().any(|word| word.contains('.') || *word == "1e-1");
+        let is_silent = theirs.errors.is_empty() && !has_waited;
+        assert_eq!(ours.errors.is_empty(), is_silent, "{options:?}: {ours:?} {theirs:?}");
     }
 }
 

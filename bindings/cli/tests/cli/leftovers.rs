@@ -28,7 +28,7 @@ on_each_backend! {
     fn g7_a_waiter_that_times_out_leaves_the_queue_slow(fixture) {
         let name = fixture.name();
         let holder = fixture.hold(&name, &[]);
-        fixture.run(&["run", "-w", "0.3", &name, "true"]).assert_silent(1);
+        fixture.run(&["run", "-w", "0.3", &name, "true"]).assert_failed(1, "not acquired");
         assert_eq!(fixture.inspect(&name)["queue"].as_array().unwrap().len(), 0);
         assert_eq!(holder.end().code(), 0);
     }

@@ -34,6 +34,7 @@ on_each_backend! {
         assert_eq!(run.line(), "TERM");
         let finished = run.wait();
         finished.assert_failed(LOST, "is lost; stopping the command");
+        finished.assert_failed(LOST, "others may hold the lock");
         assert!(!is_alive(command));
         // Another command can hold the name now.
         fixture.run(&["run", "-w", "60", &name, "true"]).assert_silent(0);
@@ -88,8 +89,18 @@ on_each_backend! {
         let _ = run.line();
         assert_eq!(run.line(), "TERM");
         assert!(started.elapsed() > Duration::from_millis(1400));
-        run.wait().assert_failed(LOST, "is lost");
+        run.wait().assert_failed(LOST, "reached its --max-hold of 1.5 s");
         fixture.run(&["run", "-w", "50", &name, "true"]).assert_silent(0);
+    }
+
+    #[ignore = "slow: make test-cli"]
+    fn g1_at_max_hold_a_job_that_ignores_term_never_overlaps_the_next_run_slow(fixture) {
+        // Only renewals can keep the lock during the grace period.
+        let options = ["--ttl", "2s", "--max-hold", "1s", "--grace", "3s"];
+        let (name, mut run) = start(fixture, &options, IGNORES_TERM);
+        let check = format!("for pid in {}; do ! test -e /proc/$pid || exit; done", run.line());
+        fixture.run(&["run", &name, "sh", "-c", &check]).assert_silent(0);
+        run.wait().assert_failed(LOST, "--max-hold");
     }
 }
 
@@ -121,6 +132,31 @@ fn an_unanswered_release_keeps_the_exit_code_of_the_command_slow() {
     let finished = run.end();
     assert_eq!(finished.code(), 5, "{finished:?}");
     assert!(finished.errors.starts_with("fencelock: "), "{finished:?}");
+}
+
+#[test]
+#[ignore = "slow: make test-cli"]
+fn an_unanswered_release_delays_the_exit_only_briefly_slow() {
+    let server = RedisServer::start();
+    let fixture = Fixture { url: server.url(), ..Fixture::file() };
+    let holder = fixture.hold(&fixture.name(), &[]);
+    server.freeze();
+    let frozen = Instant::now();
+    let finished = holder.end();
+    assert!(frozen.elapsed() < Duration::from_secs(10), "{:?}", frozen.elapsed());
+    assert!(finished.code() == 0 && finished.errors.contains("did not reply"), "{finished:?}");
+}
+
+#[test]
+#[ignore = "slow: make test-cli"]
+fn g2_a_loss_after_max_hold_is_reported_too_slow() {
+    let fixture = Fixture::file();
+    let script = "exec 2>/dev/null; trap 'echo TERM; cat; exit' TERM; while :; do sleep 0.05; done";
+    let (name, mut run) = start(&fixture, &["--max-hold", "2s", "--grace", "1h"], script);
+    assert_eq!(run.line(), "TERM");
+    fixture.run(&["break", "--yes", &name]).assert_silent(0);
+    let finished = run.end();
+    assert!(finished.code() == LOST && finished.errors.contains("is lost"), "{finished:?}");
 }
 
 #[test]

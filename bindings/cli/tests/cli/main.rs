@@ -10,6 +10,7 @@ mod exclusion;
 mod flock;
 mod leftovers;
 mod loss;
+mod messages;
 mod other_tools;
 mod readme;
 #[cfg(target_os = "linux")]

@@ -43,7 +43,7 @@ fn a_timeout_has_an_exit_code_of_its_own() {
     let fixture = Fixture::file();
     let name = fixture.name();
     let holder = fixture.hold(&name, &[]);
-    fixture.run(&["run", "-w", "0.2", &name, "true"]).assert_silent(1);
+    fixture.run(&["run", "-w", "0.2", &name, "true"]).assert_failed(1, "not acquired");
     assert_eq!(holder.end().code(), 0);
     let mut nowhere = Fixture::file();
     nowhere.url = "redis://127.0.0.1:1/".to_owned();

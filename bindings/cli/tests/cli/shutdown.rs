@@ -59,7 +59,9 @@ impl<'a> Job<'a> {
     /// Checks that the lock outlasts the command, and then lets the worker finish.
     pub(crate) fn finish_after(&self, command: i32) {
         until(|| !is_alive(command));
-        self.fixture.run(&["run", "-w", "0.1", &self.name, "true"]).assert_silent(1);
+        self.fixture
+            .run(&["run", "-w", "0.1", &self.name, "true"])
+            .assert_failed(1, "not acquired");
         fs::write(self.fixture.path("done"), "").unwrap();
     }
 }
@@ -146,6 +148,48 @@ fn g13_a_script_that_handles_the_signal_keeps_its_exit_code_and_the_lock_slow() 
     run.wait().assert_silent(0);
 }
 
+#[test]
+fn g13_term_reaches_a_worker_only_when_its_script_has_ended() {
+    for (send, prefix) in [(signal as fn(i32, Signal), "setsid"), (signal_group, "")] {
+        let fixture = Fixture::file();
+        let job = Job::new(&fixture, prefix);
+        let drain = r#"exec perl -e '$| = 1; $SIG{TERM} = sub { print "draining\n" }; print "ready\n"; <STDIN>'"#;
+        let script = fs::read_to_string(&job.script).unwrap().replace("exec sleep 600", drain);
+        fs::write(&job.script, script).unwrap();
+        let mut run = Running::start(job.command(&["--grace", "1h"]));
+        let lines = [(); 3].map(|()| run.line());
+        let pids: Vec<i32> = lines.iter().filter_map(|line| line.parse().ok()).collect();
+        send(run.pid(), Signal::TERM);
+        assert_eq!(run.line(), "draining");
+        // An early TERM would be printed before this signal, or right after it.
+        for _ in 0..2 {
+            signal(pids[1], Signal::USR1);
+            assert_eq!(run.line(), "USR1");
+        }
+        run.write_input("end\n");
+        assert_eq!(run.line(), "TERM");
+        // Without a command, the next TERM goes to the worker.
+        send(run.pid(), Signal::TERM);
+        assert_eq!(run.line(), "TERM");
+        job.finish_after(pids[0]);
+        run.wait().assert_silent(0);
+    }
+}
+
+#[test]
+#[ignore = "slow: make test-cli"]
+fn g1_max_hold_also_ends_the_wind_down_under_the_lock_slow() {
+    let fixture = Fixture::file();
+    let job = Job::new(&fixture, "");
+    let (mut run, [command, worker]) = job.start(&["--max-hold", "3s", "--grace", "1h"]);
+    let rival = job.rival(worker);
+    run.signal(Signal::INT);
+    assert_eq!([run.line(), run.line()], ["INT", "TERM"]);
+    job.finish_after(command);
+    rival.end().assert_silent(0);
+    run.wait().assert_failed(75, "--max-hold");
+}
+
 /// timeout(1) signals its child, and then its own process group.
 #[test]
 #[ignore = "slow: make test-cli"]
@@ -189,7 +233,7 @@ fn g13_the_grace_period_does_not_limit_the_command_itself_slow() {
         run.signal(Signal::TERM);
         assert_eq!(run.line(), "TERM");
     }
-    fixture.run(&["run", "-w", "0.5", &job.name, "true"]).assert_silent(1);
+    fixture.run(&["run", "-w", "0.5", &job.name, "true"]).assert_failed(1, "not acquired");
     fs::write(fixture.path("done"), "").unwrap();
     run.wait().assert_silent(0);
 }

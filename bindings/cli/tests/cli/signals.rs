@@ -126,7 +126,7 @@ fn tstp_stops_the_command_and_the_lock_stays_held_slow() {
     run.signal(Signal::TSTP);
     until(|| state(grandchild) == Some('T'));
     // Stay stopped for much longer than the ttl.
-    fixture.run(&["run", "-w", "2", &name, "true"]).assert_silent(1);
+    fixture.run(&["run", "-w", "2", &name, "true"]).assert_failed(1, "not acquired");
     run.signal(Signal::CONT);
     until(|| state(grandchild) == Some('S'));
     run.write_input("on\n");

@@ -153,7 +153,7 @@ fn g1_ctrl_z_without_job_control_stops_nothing_slow() {
     let fencelock = run.line().parse().unwrap();
     run.write_input(CTRL_Z);
     // Stay stopped for much longer than the ttl.
-    fixture.run(&["run", "-w", "2", &name, "true"]).assert_silent(1);
+    fixture.run(&["run", "-w", "2", &name, "true"]).assert_failed(1, "not acquired");
     assert_ne!(state(fencelock), Some('T'));
     run.write_input(CTRL_C);
     assert_eq!(run.wait().code(), 130);
@@ -174,7 +174,7 @@ fn g1_ctrl_z_does_not_stop_fencelock_while_the_command_keeps_running_slow() {
         }
     };
     shell.write_input(CTRL_Z);
-    fixture.run(&["run", "-w", "2", &name, "true"]).assert_silent(1);
+    fixture.run(&["run", "-w", "2", &name, "true"]).assert_failed(1, "not acquired");
     assert_ne!(state(fencelock), Some('T'));
     shell.write_input(CTRL_C);
     until(|| !is_alive(fencelock));

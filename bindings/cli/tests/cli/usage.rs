@@ -220,7 +220,19 @@ fn there_are_completions_for_each_shell() {
 
 #[test]
 fn the_manual_has_a_page_for_each_command() {
-    for command in ["", "run", "ls", "inspect", "break", "wait", "fence", "completions", "man"] {
+    for command in [
+        "",
+        "run",
+        "ls",
+        "inspect",
+        "break",
+        "wait",
+        "top",
+        "doctor",
+        "fence",
+        "completions",
+        "man",
+    ] {
         let args: Vec<&str> =
             ["man", command].into_iter().filter(|word| !word.is_empty()).collect();
         let page = plain(&args, None).output;
