@@ -3,7 +3,7 @@
 
 VERSIONS := redis-6.2.5 redis-8.8.0 valkey-9.0.3 valkey-9.1.0 mongodb-5.0.3 mongodb-8.3.7 \
 	zookeeper-3.6.0 zookeeper-3.9.6 python-3.10.0 python-3.15.1 node-20.9.0 node-26.10.0 java-8 java-25 \
-	sqlalchemy-1.4 sqlalchemy-2.0.23 sqlalchemy-2.1 django-4.2 django-6
+	sqlalchemy-1.4 sqlalchemy-2.0.23 sqlalchemy-2.1 django-4.2 django-6 oldest-pypi oldest-npm
 VERSION_STEPS = $(VERSIONS:%=version-%)
 VERSION_FOLDER = $(CURDIR)/target/tools/$@
 
@@ -69,6 +69,30 @@ version-sqlalchemy-%:
 # Django's driver for MySQL needs a compiler, and Django 4.2 has no pool.
 version-django-%:
 	$(call try-orm,'django==$*.*' sqlalchemy,tests/test_django.py -k 'not mysql $(if $(filter 4.2,$*),and not pool)')
+
+# These tests need other servers or libraries, or newer features such as pymongo's bound session.
+NOT_WITH_OLDEST := pgbouncer or zookeeper or Shop or Mysqlclient or celery or PymongoAsync or test_pymongo \
+	or factories or a_cluster or valkey.asyncio or (g1_ and redis.asyncio)
+version-oldest-pypi: tools-mongodb tools-mysql
+	tests/scripts/tools.sh conda $(VERSION_FOLDER) python=3.11
+	$(VENV)/uv pip install --quiet --system-certs --python $(VERSION_FOLDER)/bin/python --reinstall-package fencelock \
+		target/wheels/dev/fencelock-*.whl -r tests/oldest-requirements.txt
+	cd bindings/python && FENCELOCK_TEST_TIER=all $(SERVERS) redis,mongodb,postgresql,mariadb,mysql $(VERSION_FOLDER)/bin/python -m pytest \
+		--junitxml=$(REPORTS)/pytest.xml $(patsubst %,tests/test_%.py,diagnostics eventlet gevent redis_clients scenarios transaction_drivers) \
+		-k 'not ($(NOT_WITH_OLDEST))'
+
+# Runs in a copy of the two packages, so that their imports find the old libraries.
+version-oldest-npm:
+	@mkdir -p $(REPORTS) $(VERSION_FOLDER)/{node/tests,wasm}
+	cp -R bindings/node/{lib,index.*,test.node} $(VERSION_FOLDER)/node/
+	cp bindings/node/tests/{diagnostics.test,package.test,support}.mjs $(VERSION_FOLDER)/node/tests/
+	cp bindings/wasm/{package.json,api.d.mts} $(VERSION_FOLDER)/wasm/
+	echo {} >$(VERSION_FOLDER)/node/package.json
+	cd $(VERSION_FOLDER)/node && npm install --no-audit --no-fund typescript@5.2.2 ioredis@5 \
+		@opentelemetry/{api@1.3.0,{sdk-metrics,sdk-trace-base,context-async-hooks}@1.8.0}
+	cp bindings/node/package.json $(VERSION_FOLDER)/node/
+	cd $(VERSION_FOLDER)/node && FENCELOCK_TEST_TIER=all node --test --test-name-pattern='OpenTelemetry|trace|types resolve' \
+		--test-reporter=junit --test-reporter-destination=$(REPORTS)/node.xml tests/*.test.mjs
 
 version-node-%:
 	$(call fetch-version,nodejs)

@@ -42,7 +42,9 @@ test('a timeout names the holder and the queue position', async (t) => {
 test('the stats reach OpenTelemetry', async (t) => {
   const client = await open(t)
   const reader = new Reader()
-  instrument(client, { meterProvider: new MeterProvider({ readers: [reader] }) })
+  const meterProvider = new MeterProvider({ readers: [reader] })
+  meterProvider.addMetricReader?.(reader) // the oldest SDK ignores `readers`
+  instrument(client, { meterProvider })
   await client.lock('orders/42').using(async () => {
     assert.equal(await client.lock('orders/42').tryAcquire(), null)
     const [stats] = client.stats()
@@ -100,6 +102,7 @@ test('a lock carries its trace, and the span of a waiter links to that of the ho
       const waiter = trace.getActiveSpan()
       const [shown] = (await client.inspect('a')).holders
       assert.ok(shown.trace.includes(waiter.spanContext().traceId))
+      if (!waiter.addLink) return // the oldest SDK
       assert.equal(waiter.links[0].context.traceId, holder.spanContext().traceId)
     }),
   )

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
-import { cpSync, readdirSync, readFileSync } from 'node:fs'
+import { cpSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
@@ -93,4 +93,42 @@ test('the types are those of the code', { skip: SLOW, timeout: 300_000 }, () => 
     assert.deepEqual([...new Set(members)].sort(), found.sort(), name)
   }
   execFileSync(process.execPath, [TSC, '-p', 'tests/types'], { cwd: HERE, stdio: 'inherit' })
+})
+
+const USE = `
+import { connect } from 'fencelock'
+import { instrument } from 'fencelock/opentelemetry'
+import * as wasm from 'fencelock-wasm'
+
+export async function tokens(): Promise<bigint[]> {
+  await using client = await connect()
+  instrument(client)
+  await using lease = await (await wasm.connect()).lock('a').acquire()
+  return [lease.token, await client.lock('a').using(({ token }) => token)]
+}
+`
+
+// `make test-versions` runs this test with the oldest TypeScript.
+test('the types resolve with each module resolution', { skip: SLOW, timeout: 300_000 }, (t) => {
+  const cwd = directory(t)
+  const install = (name, from, ...files) => {
+    const to = join(cwd, 'node_modules', name)
+    cpSync(join(HERE, 'lib'), join(to, 'lib'), { recursive: true })
+    for (const file of ['package.json', ...files]) cpSync(join(HERE, from, file), join(to, file))
+  }
+  install('fencelock', '.', 'index.d.mts')
+  install('fencelock-wasm', '../wasm', 'api.d.mts')
+  symlinkSync(join(HERE, 'node_modules/@opentelemetry'), join(cwd, 'node_modules/@opentelemetry'))
+  writeFileSync(join(cwd, 'use.mts'), USE)
+  for (const [module, resolution] of [
+    ['commonjs', 'node10'],
+    ['node16', 'node16'],
+    ['esnext', 'bundler'],
+  ]) {
+    const options = `--noEmit --strict --skipDefaultLibCheck --target es2020 --module ${module} --moduleResolution ${resolution}`
+    execFileSync(process.execPath, [TSC, ...options.split(' '), 'use.mts'], {
+      cwd,
+      stdio: 'inherit',
+    })
+  }
 })

@@ -211,7 +211,7 @@ class Peewee(DriverShop):
 
 
 class Pymongo(Shop):
-    """Its operations have no ``session=``, so they rely on the bound session."""
+    """Its operations have no ``session=``, unless pymongo is too old to bind a session."""
 
     writes_after_commit = True
 
@@ -222,15 +222,19 @@ class Pymongo(Shop):
     async def close(self) -> None:
         await maybe_await(self.target.client.close())
 
+    async def call(self, handle: Any, operation: Any, *args: Any) -> Any:
+        options = {} if pymongo.version_tuple >= (4, 17) else {"session": handle}
+        return await maybe_await(operation(*args, **options))
+
     async def read(self, handle: Any) -> int:
-        return int((await maybe_await(self.target.product.find_one()))["stock"])
+        return int((await self.call(handle, self.target.product.find_one))["stock"])
 
     async def sell(self, handle: Any, stock: int) -> None:
-        await maybe_await(self.target.product.update_many({}, {"$set": {"stock": stock - 1}}))
-        await maybe_await(self.target.sale.insert_one({"_id": uuid.uuid4().hex}))
+        await self.call(handle, self.target.product.update_many, {}, {"$set": {"stock": stock - 1}})
+        await self.call(handle, self.target.sale.insert_one, {"_id": uuid.uuid4().hex})
 
     async def fail(self, handle: Any) -> None:
-        await maybe_await(self.target.product.insert_one({"_id": 1}))
+        await self.call(handle, self.target.product.insert_one, {"_id": 1})
 
     async def commit(self, handle: Any) -> None:
         await maybe_await(handle.commit_transaction())

@@ -18,7 +18,6 @@ import psycopg_pool
 import pymysql
 import pytest
 import wrapt
-from psycopg.rows import scalar_row
 
 import fencelock
 import scenario_drivers as drivers
@@ -234,7 +233,7 @@ def test_an_explicit_transaction_is_refused_on_mysql(
 
 def test_factories_for_rows_and_cursors_do_no_harm(client: Client, name: str, dsn: str) -> None:
     for connection in (
-        psycopg.connect(dsn, row_factory=scalar_row, cursor_factory=psycopg.RawCursor),
+        psycopg.connect(dsn, row_factory=psycopg.rows.scalar_row, cursor_factory=psycopg.RawCursor),
         psycopg.connect(dsn, cursor_factory=psycopg.ClientCursor),
         psycopg2.connect(dsn, cursor_factory=psycopg2.extras.RealDictCursor),
     ):
