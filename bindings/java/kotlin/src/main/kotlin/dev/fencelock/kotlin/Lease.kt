@@ -132,7 +132,7 @@ public class Lease internal constructor(
             // The exit of the process releases it.
         } catch (error: UnavailableException) {
             val message = "${error.message}; the release continues in the background"
-            Library.log.log(System.Logger.Level.WARNING, message)
+            Library.write(System.Logger.Level.WARNING, message)
         }
     }
 

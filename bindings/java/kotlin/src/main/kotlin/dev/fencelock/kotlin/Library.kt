@@ -10,6 +10,7 @@ import dev.fencelock.kotlin.ffi.uniffiCallbackInterfaceLogger
 import dev.fencelock.kotlin.ffi.uniffiRustFutureContinuationCallbackImpl
 import java.util.concurrent.CompletableFuture
 import java.util.concurrent.ExecutionException
+import java.util.logging.Logger as JulLogger
 import kotlin.coroutines.Continuation
 import kotlin.coroutines.EmptyCoroutineContext
 import kotlin.coroutines.startCoroutine
@@ -17,7 +18,7 @@ import kotlin.time.Duration
 import kotlin.time.DurationUnit
 
 internal object Library {
-    val log: System.Logger = System.getLogger("dev.fencelock")
+    private val logger: System.Logger = System.getLogger("dev.fencelock")
 
     /** If the initializer threw this error, later calls would get one without the reason. */
     private val loadError = tryLoading(::installCallbacks)
@@ -38,15 +39,27 @@ internal object Library {
                         Severity.WARNING -> System.Logger.Level.WARNING
                         Severity.ERROR -> System.Logger.Level.ERROR
                     }
-                    try {
-                        log.log(level, message)
-                    } catch (broken: Throwable) {
-                        System.err.println("fencelock: $message (the log failed: $broken)")
-                    }
+                    write(level, message)
                 }
             },
         )
     }
+
+    /** Writes to the log, or to standard error if the log is broken or a shutdown has removed its handlers. */
+    fun write(level: System.Logger.Level, message: String) {
+        try {
+            logger.log(level, message)
+            if (logger.isLoggable(level) && lacksHandlers()) System.err.println("fencelock: $message")
+        } catch (broken: Throwable) {
+            System.err.println("fencelock: $message (the log failed: $broken)")
+        }
+    }
+
+    /** Returns true if the log goes to `java.util.logging`, and ends there without a handler. */
+    private fun lacksHandlers(): Boolean =
+        logger.javaClass.module.name == "java.logging" &&
+            generateSequence(JulLogger.getLogger(logger.name), JulLogger::getParent)
+                .all { it.javaClass == JulLogger::class.java && it.handlers.isEmpty() && it.useParentHandlers }
 
     /** Loads the library, once. Each call throws an [UnsatisfiedLinkError] if that has failed. */
     fun load() {

@@ -43,6 +43,13 @@ class ExitTest {
     }
 
     @Test
+    fun aWarningGoesToStandardErrorOnceTheLogHasNoHandlers() = test {
+        Program("unhandled", "memory:").use { jvm ->
+            assertTrue("the client was closed while it holds locks" in jvm.line()!!)
+        }
+    }
+
+    @Test
     fun memoryIsFlat() = test {
         Program("turns", "memory:").use { jvm ->
             val sizes = mutableListOf<Long>()

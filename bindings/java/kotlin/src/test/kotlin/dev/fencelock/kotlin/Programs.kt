@@ -49,6 +49,13 @@ internal object Programs {
                         println("unlocked")
                     },
                 )
+                "unhandled" -> {
+                    // As Spring Boot does before it closes its beans.
+                    java.util.logging.LogManager.getLogManager().reset()
+                    System.setErr(System.out)
+                    client.close()
+                    System.`in`.read()
+                }
                 "turns" -> while (true) {
                     repeat(1000) { client.lock("b").acquire().release() }
                     System.gc()
