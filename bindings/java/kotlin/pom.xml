@@ -75,6 +75,8 @@
           <args>
             <arg>-Werror</arg>
             <arg>-Xsuppress-version-warnings</arg>
+            <!-- Keeps `copy` as internal as the constructor. Kotlin 1.9 lacks the annotation for that. -->
+            <arg>-Xconsistent-data-class-copy-visibility</arg>
           </args>
         </configuration>
         <executions>
