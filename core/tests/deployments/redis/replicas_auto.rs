@@ -140,10 +140,13 @@ async fn g4_under_sentinel_locks_continue_while_the_old_primary_reloads() {
         service.servers[0].kill();
         wait_until("the failover", || async { service.primary() == service.servers[1].port() })
             .await;
-        service.freeze_sentinels();
+        // A busy machine must not cause a second failover.
+        service.set_option("down-after-milliseconds", "600000");
         service.servers[0].restart();
         service.servers[0].query::<()>(&["CONFIG", "SET", "key-load-delay", delay]);
-        service.thaw_sentinels();
+        // The sentinels would send this command after 8 s.
+        let port = service.servers[1].port().to_string();
+        service.servers[0].query::<()>(&["REPLICAOF", "127.0.0.1", &port]);
         acquire_while_the_replica_loads(&service.url(), &service.servers[1]).await;
     }
 }
