@@ -132,8 +132,9 @@ fn fill(primary: &RedisServer, keys: u32, value: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn g4_under_sentinel_locks_continue_while_the_old_primary_reloads() {
-    // Many small keys, and a few large ones.
-    for (keys, size, delay) in [(2_000, 1, "100000"), (100, 20_000, "2000000")] {
+    // Many small keys, a few large ones, and a few small ones.
+    for (keys, size, delay) in [(2_000, 1, "100000"), (100, 20_000, "2000000"), (100, 1, "2000000")]
+    {
         let mut service = RedisSentinel::start(1);
         fill(&service.servers[0], keys, &"x".repeat(size));
         wait_for_replica(&service.servers[0]);

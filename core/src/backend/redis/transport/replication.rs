@@ -32,8 +32,8 @@ struct Offsets {
     written: u64,
     /// The highest offset that a replica has acknowledged, or `None` if no replica is online.
     acknowledged: Option<u64>,
-    /// The number of the primary's keys, or 0 if it is unknown.
-    keys: u64,
+    /// True if INFO has shown that the primary isn't new and nearly empty.
+    has_history: bool,
 }
 
 impl Offsets {
@@ -42,23 +42,26 @@ impl Offsets {
         let (role, written, replicas): (String, u64, Vec<Value>) = from_redis_value(role).ok()?;
         let offset = |replica| from_redis_value(replica).map_or(0, |it: (Value, Value, u64)| it.2);
         let acknowledged = replicas.into_iter().map(offset).max();
-        (role == "master").then_some(Offsets { written, acknowledged, keys: 0 })
+        (role == "master").then_some(Offsets { written, acknowledged, has_history: false })
     }
 
     /// Returns true if all online replicas are still loading a snapshot, and so can't acknowledge.
     ///
     /// ROLE shows such a replica with the offset 0, but also an idle or frozen replica of a new
-    /// primary. A nearly empty snapshot loads at once, so a replica of such a primary always counts.
+    /// primary. A nearly empty snapshot loads at once, so a replica of such a primary counts.
     fn is_loading(self) -> bool {
-        self.acknowledged == Some(0) && (self.written >= FEW_BYTES || self.keys >= FEW_KEYS)
+        self.acknowledged == Some(0) && (self.written >= FEW_BYTES || self.has_history)
     }
 }
 
-/// Parses the reply to `INFO keyspace`. Returns 0 if the server has rejected the command.
-fn parse_key_count(info: Value) -> u64 {
+/// Returns true if INFO shows many keys, or a promotion, after which a replica that has loaded its
+/// snapshot is beyond the offset 0. Returns false if the server has rejected the command.
+fn shows_history(info: Value) -> bool {
     let info: String = from_redis_value(info).unwrap_or_default();
     let keys = |line: &str| line.split_once(":keys=")?.1.split(',').next()?.parse().ok();
-    info.lines().filter_map(keys).fold(0, u64::saturating_add)
+    let promoted_at = |line: &str| line.strip_prefix("second_repl_offset:")?.parse::<u64>().ok();
+    info.lines().filter_map(keys).fold(0, u64::saturating_add) >= FEW_KEYS
+        || info.lines().find_map(promoted_at) > Some(1)
 }
 
 /// The newest WAIT of a connection.
@@ -81,14 +84,13 @@ impl Connection {
             return Ok(());
         }
         // The primary's offset omits the data from before its first replica.
-        let counts_keys = grant.acknowledged == Some(0);
+        let needs_info = grant.acknowledged == Some(0);
         let deadline = Instant::now().plus(Duration::from_millis(timeout_ms));
         loop {
-            let result = self.join_or_send_wait(counts_keys)?.await;
+            let result = self.join_or_send_wait(needs_info)?.await;
             let offsets = result.map_err(|_| RequestError::RuntimeShutDown)??;
             let offsets = offsets.ok_or_else(unacknowledged)?;
-            if offsets.acknowledged >= Some(grant.written) || (counts_keys && offsets.is_loading())
-            {
+            if offsets.acknowledged >= Some(grant.written) || (needs_info && offsets.is_loading()) {
                 return Ok(());
             }
             // A WAIT from before the grant says nothing about the grant.
@@ -99,14 +101,14 @@ impl Connection {
     }
 
     /// Runs the WAIT on the engine, so that a cancelled or blocked caller doesn't delay the others.
-    fn join_or_send_wait(self: &Arc<Self>, counts_keys: bool) -> Result<WaitResult, RequestError> {
+    fn join_or_send_wait(self: &Arc<Self>, needs_info: bool) -> Result<WaitResult, RequestError> {
         let mut newest = self.shared_wait.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(pending) = newest.clone().filter(|it| it.clone().now_or_never().is_none()) {
             return Ok(pending);
         }
         let (connection, (result, outcome)) = (self.clone(), oneshot::channel());
         Engine::current().map_err(|_| RequestError::RuntimeShutDown)?.spawn(async move {
-            let reply = with_timeout(REPLY_TIMEOUT, connection.send_wait(counts_keys)).await;
+            let reply = with_timeout(REPLY_TIMEOUT, connection.send_wait(needs_info)).await;
             let _ = result.send(reply.unwrap_or(Err(RequestError::TimedOut(REPLY_TIMEOUT))));
         });
         Ok(newest.insert(outcome.shared()).clone())
@@ -116,14 +118,14 @@ impl Connection {
     ///
     /// A successful WAIT covers all earlier writes of this connection. A lagging replica may never
     /// catch up with the newest write, so the offset that ROLE reports for the replica counts too.
-    async fn send_wait(&self, counts_keys: bool) -> Result<Option<Offsets>, RequestError> {
+    async fn send_wait(&self, needs_info: bool) -> Result<Option<Offsets>, RequestError> {
         let mut commands = redis::pipe();
         commands.cmd("WAIT").arg(1).arg(WAIT_TIMEOUT_MS).cmd("ROLE");
-        if counts_keys {
-            commands.cmd("INFO").arg("keyspace");
+        if needs_info {
+            commands.cmd("INFO");
         }
         let mut replies = self.send_all(&commands).await?;
-        let keys = replies.pop_if(|_| counts_keys).map_or(0, parse_key_count);
+        let has_history = replies.pop_if(|_| needs_info).is_some_and(shows_history);
         let (Some(mut offsets), Some(count)) =
             (replies.pop().and_then(Offsets::parse), replies.pop())
         else {
@@ -132,6 +134,6 @@ impl Connection {
         if parse_unsigned(&count.extract_error()?) >= Some(1) {
             offsets.acknowledged = Some(offsets.written);
         }
-        Ok(Some(Offsets { keys, ..offsets }))
+        Ok(Some(Offsets { has_history, ..offsets }))
     }
 }
