@@ -10,6 +10,7 @@ import java.util.function.Function;
 final class AsyncBlock<T> {
     private final CompletableFuture<T> result = new CompletableFuture<>();
     private final Function<RustLock, ? extends CompletionStage<T>> work;
+    private final ClassLoader callersLoader = Thread.currentThread().getContextClassLoader();
 
     AsyncBlock(Function<RustLock, ? extends CompletionStage<T>> work) {
         this.work = Objects.requireNonNull(work, "work");
@@ -46,12 +47,18 @@ final class AsyncBlock<T> {
             held.abandon();
             return;
         }
+        // The library's threads have no class loader, and a pool thread that the work starts would inherit that.
+        Thread thread = Thread.currentThread();
+        ClassLoader ownLoader = thread.getContextClassLoader();
         try {
+            thread.setContextClassLoader(callersLoader);
             CompletionStage<T> stage = work.apply(held);
             Objects.requireNonNull(stage, () -> "lock \"" + held.name() + "\": the work returned null, not a stage");
             stage.whenComplete((value, error) -> release(held, value, unwrap(error)));
         } catch (Throwable error) {
             release(held, null, unwrap(error));
+        } finally {
+            thread.setContextClassLoader(ownLoader);
         }
     }
 

@@ -71,6 +71,16 @@ class WithLockAsyncTest extends TwoClients {
 
     @ParameterizedTest
     @MethodSource(BACKENDS)
+    void theWorkHasTheClassLoaderOfItsCaller(String backend) {
+        CompletableFuture<ClassLoader> loader = open(backend)
+                .withLockAsync(
+                        HANG_TIMEOUT,
+                        held -> completedFuture(Thread.currentThread().getContextClassLoader()));
+        assertSame(Thread.currentThread().getContextClassLoader(), loader.join());
+    }
+
+    @ParameterizedTest
+    @MethodSource(BACKENDS)
     void theWorkHasAnotherThreadThanItsCallerAndNoThreadOwnsTheLock(String backend) {
         NamedLock lock = open(backend);
         Thread caller = Thread.currentThread();
