@@ -20,6 +20,7 @@ export PATH := $(CURDIR)/target/tools/bin:$(PATH)
 # Maven only runs for seconds, so a quick start matters more than speed.
 export MAVEN_OPTS ?= -XX:TieredStopAtLevel=1 -XX:+UseSerialGC
 export PYTHONDONTWRITEBYTECODE := 1
+unexport CDPATH
 
 # The bindings are optimised and installed for users. For tests, `dev-%` overrides these three.
 PROFILE := release
@@ -30,7 +31,7 @@ LOCKED := $(if $(CI),--locked)
 BUILD := cargo build --profile $(PROFILE) $(LOCKED)
 BUILD_OUT := "$$CARGO_TARGET_DIR/$(PROFILE:dev=debug)"
 # Some shells leave the tilde in `PREFIX=~/.local` as it is.
-INSTALL_TO := "$(patsubst ~/%,$$HOME/%,$(PREFIX))"
+INSTALL_TO := "$(patsubst ~/%,$$HOME/%,$(patsubst ~,~/,$(PREFIX)))"
 VENV := $(CURDIR)/.venv/bin
 PIP := $(VENV)/uv pip install --quiet --system-certs --compile-bytecode --python $(VENV)/python
 MVN := mvn -B -ntp -q -f bindings/java

@@ -45,6 +45,7 @@ RELATIVE_LINK = re.compile(r"(\]\(|^\[[^\]]+\]: )(?![a-z]+:|#)([\w./-]*[./][\w./
 UNRELEASED = re.compile(
     r"(?i)\b(a|your|fresh)\s+clone\b|isn't (on \S+.*yet|released)|until (it's on|\w+ is released)"
     r"|\.\./fencelock|install \./bindings|npm pack\b|mavenLocal"
+    r"|target/(install|wasm|packages|tools)|/fencelock/bindings|npm install --prefix"
     r"|\bmake (c|cli|java|node|uniffi|wasm)\b"
 )
 # Each pattern finds our own version in the files that match its key.
@@ -73,11 +74,18 @@ def read(name: str) -> str:
     return (ROOT / name).read_text("utf-8")
 
 
+def repository() -> str | None:
+    url: str | None = tomllib.loads(read("Cargo.toml"))["workspace"]["package"].get("repository")
+    return url
+
+
 def prepare(url: str, name: str, email: str) -> None:
     """Adds the fields that the manifests lack, dates the changelog, and makes links absolute."""
     url = url.removesuffix("/").removesuffix(".git")
-    if not re.fullmatch(r"https://[\w.-]+/[\w./-]+", url) or "@" not in email:
-        sys.exit("expected a URL such as https://github.com/OWNER/fencelock, a name and an email")
+    if not re.fullmatch(r"https://[\w.-]+/[\w./-]+", url) or "/OWNER/" in url or "@" not in email:
+        sys.exit("expected the repository's https URL, your name and your email address")
+    if (old := repository()) not in (None, url):
+        sys.exit(f"the sources already name {old}; undo that with git, or replace it everywhere")
 
     def insert(file: str, before: str, text: str, unless: str) -> None:
         if unless not in read(file):
@@ -151,7 +159,7 @@ def faults_of_sources(tag: str) -> Iterator[str]:
 
 
 def faults_of_manifests() -> Iterator[str]:
-    url = tomllib.loads(read("Cargo.toml"))["workspace"]["package"].get("repository")
+    url = repository()
     pom = ElementTree.fromstring(read(POM))
     urls = {
         "Cargo.toml": url,

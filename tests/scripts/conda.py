@@ -20,7 +20,7 @@ status = 0
 try:
     asyncio.run(create(*sys.argv[1:]))
 except Exception as error:
-    print(f"can't get {' '.join(sys.argv[2:])} from conda-forge: {error}", file=sys.stderr)
+    print(error, file=sys.stderr)
     status = 1
 # A normal exit can crash, because rattler's threads may still call the interpreter.
 os._exit(status)

@@ -104,7 +104,8 @@ conda_create() { # FOLDER PACKAGE...
         { [[ -x $tools/rattler/bin/pip ]] || python3 -m venv "$tools/rattler"; } &&
             "$tools/rattler/bin/pip" install --quiet --disable-pip-version-check py-rattler==0.28.0 &&
             "$tools/rattler/bin/python" tests/scripts/conda.py "$@"
-    fi && touch "$1/.complete"
+    fi || { echo "can't get ${*:2} from conda-forge; check your network and proxy" && return 1; }
+    touch "$1/.complete"
 }
 
 debian_packages() { # PROGRAMS DEBIAN CONDA

@@ -3,12 +3,13 @@
 import re
 import subprocess
 
+import fencelock
 import pages
 import pytest
 
 LINK = re.compile(r"\[[^\]]*\]\(([^)\s]+)\)|^\[[^\]]+\]: (\S+)$", re.MULTILINE)
 # The form that bindings/release.py gives to the links of published pages.
-OWN_FILE = re.compile(r"https://\S+/fencelock/blob/v[\d.]+/")
+OWN_FILE = re.compile(rf"https://\S+/blob/v{re.escape(fencelock.__version__)}/")
 TEST = re.compile(r"\bg\d+_(?:g\d+_)*[a-z]\w+|\b\w+_keeps_its_promises\b")
 
 

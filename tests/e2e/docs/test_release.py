@@ -49,7 +49,9 @@ def clone(tmp_path: Path) -> Path:
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(ROOT / name, tmp_path / name)
     subprocess.run("git init --quiet && git add .", shell=True, cwd=tmp_path, check=True)
-    assert release(tmp_path, "prepare", *OWNER) == (0, "")
+    # Sources that were released before have their own URL.
+    own = re.findall(r'^repository = "(.*)"', (ROOT / "Cargo.toml").read_text(), re.MULTILINE)
+    assert release(tmp_path, "prepare", *(own or OWNER[:1]), *OWNER[1:]) == (0, "")
     told = re.findall(r"^(\S+):(\d+): still says", release(tmp_path, "check", TAG)[1], re.MULTILINE)
     for name, line in reversed(told):
         lines = (tmp_path / name).read_text().splitlines(True)
@@ -112,6 +114,12 @@ def test_the_check_lists_all_faults_at_once(clone: Path) -> None:
     assert status
     for name, (*_, message) in edits.items():
         assert re.search(f"^{name}.*{message}", output, re.MULTILINE), output
+
+
+@pytest.mark.parametrize("owner", ["OWNER", "grace"])
+def test_prepare_rejects_the_placeholder_and_a_second_url(clone: Path, owner: str) -> None:
+    status, output = release(clone, "prepare", OWNER[0].replace("ada", owner), *OWNER[1:])
+    assert status and ("expected" if owner == "OWNER" else "already name") in output
 
 
 @pytest.mark.parametrize("tag", ["v9.9.9", version])
