@@ -84,7 +84,7 @@ def run(path: str, program: str, *arguments: str, heap: str = "256m") -> list[st
         check=False,
     )
     assert ended.returncode == 0, ended.stderr
-    lost = r"(?m)^(.* dev.fencelock.Call log|WARNING: lease lost .*)\n"
+    lost = r"(?m)^(.* dev.fencelock.Logging write|WARNING: lease lost .*)\n"
     assert re.sub(lost, "", ended.stderr) == ""
     return ended.stdout.splitlines()
 
