@@ -56,10 +56,13 @@ internal object Library {
     }
 
     /** Returns true if the log goes to `java.util.logging`, and ends there without a handler. */
-    private fun lacksHandlers(): Boolean =
-        logger.javaClass.module.name == "java.logging" &&
-            generateSequence(JulLogger.getLogger(logger.name), JulLogger::getParent)
-                .all { it.javaClass == JulLogger::class.java && it.handlers.isEmpty() && it.useParentHandlers }
+    private fun lacksHandlers(): Boolean {
+        if (logger.javaClass.module.name != "java.logging") return false
+        val own = JulLogger.getLogger(logger.name)
+        // A subclass, such as Log4j's, writes its log without handlers.
+        return own.javaClass == JulLogger::class.java &&
+            generateSequence(own, JulLogger::getParent).all { it.handlers.isEmpty() && it.useParentHandlers }
+    }
 
     /** Loads the library, once. Each call throws an [UnsatisfiedLinkError] if that has failed. */
     fun load() {
