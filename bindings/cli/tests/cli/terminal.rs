@@ -5,6 +5,8 @@ use std::process::Command;
 use crate::fixture::{Fixture, Running, is_alive, state, until};
 use crate::shutdown::{Job, signal_group};
 
+/// With its default history file, bash would cut the user's history down to 500 lines.
+const INTERACTIVE_SHELL: &str = "HISTFILE= exec bash --norc -i";
 const CTRL_C: &str = "\x03";
 const CTRL_Z: &str = "\x1a";
 
@@ -116,7 +118,7 @@ fn ctrl_c_while_waiting_leaves_the_queue_slow() {
 #[ignore = "slow: make test-cli"]
 fn ctrl_z_and_fg_of_a_shell_work_as_with_any_job_slow() {
     let fixture = Fixture::file();
-    let mut shell = on_terminal(&fixture, "exec bash --norc -i");
+    let mut shell = on_terminal(&fixture, INTERACTIVE_SHELL);
     // The script execs `cat` and starts no child. If a child is stopped before its exec, its shell
     // is itself in state D.
     let script = "echo pids=$$=$PPID=; exec cat";
@@ -164,7 +166,7 @@ fn g1_ctrl_z_without_job_control_stops_nothing_slow() {
 fn g1_ctrl_z_does_not_stop_fencelock_while_the_command_keeps_running_slow() {
     let fixture = Fixture::file();
     let name = fixture.name();
-    let mut shell = on_terminal(&fixture, "exec bash --norc -i");
+    let mut shell = on_terminal(&fixture, INTERACTIVE_SHELL);
     let script = "trap \"\" TSTP; echo pid=$PPID=; exec cat";
     shell.write_input(&format!("$fencelock run --ttl 1s {name} -- sh -c '{script}'\n"));
     let fencelock = loop {
