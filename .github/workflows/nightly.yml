@@ -63,7 +63,9 @@ jobs:
         with: { distribution: temurin, java-version: 17 }
       # Only Kotlin's jar brings libraries along. The Java jar and the starter compile against the oldest
       # versions that they support, whose advisories would fail every run, but use those of the application.
-      - run: mvn --batch-mode -f bindings/java/kotlin org.cyclonedx:cyclonedx-maven-plugin:2.9.1:makeBom
+      - run: >-
+          mvn --batch-mode -f bindings/java/kotlin -Dcyclonedx.skipNotDeployed=false
+          org.cyclonedx:cyclonedx-maven-plugin:2.9.1:makeBom
       - uses: google/osv-scanner-action/osv-scanner-action@9a498708959aeaef5ef730655706c5a1df1edbc2 # v2.3.8
         with:
           scan-args: --lockfile=bindings/java/kotlin/target/bom.json
