@@ -254,7 +254,7 @@ soak: $(call needs,dev-python dev-node dev-java interop) ## three languages sell
 
 # cargo-mutants builds in a copy of the work tree. In a shared target folder, a mutant would replace the real build.
 MUTANTS := env -u CARGO_TARGET_DIR CARGO_INCREMENTAL=1 cargo mutants -p fencelock $(if $(K),--re '$(K)')
-mutants: tools-rust $(if $(FILES),testkit) ## cargo-mutants on core/src/protocol, or with servers on other FILES of core; K selects by name
+mutants: tools-rust $(if $(FILES),testkit) ## cargo-mutants on the locking rules, or with servers on other FILES of core; K selects by name
 	$(call cargo-tool,cargo-mutants,27.1.0,--debug)
 ifdef FILES
 	$(CORE_SERVERS) $(MUTANTS) --no-config --gitignore true --output target --file '$(FILES)' \

@@ -228,7 +228,7 @@ impl Client {
         // This request is never retried, because it could then end the next holder's lease too.
         let request = async { inner.backend.force_release(&name).await };
         let reply = inner.call(reply_within(inner.settings.request_timeout, request)).await;
-        inner.local_queues.end_cohort(&name);
+        inner.local_queues.end_turn(&name);
         reply.map_err(|e| e.for_lock(&name))
     }
 

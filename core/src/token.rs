@@ -18,7 +18,7 @@ impl Token {
     /// token this large is damaged, and Lua could no longer add 1 to it.
     pub(crate) const LIMIT: u64 = 1 << 53;
 
-    /// The number of tokens that an exclusive grant reserves for its cohort, starting with its own.
+    /// The number of tokens that an exclusive grant reserves for its turn, starting with its own.
     /// The backend's next token is at least this much higher. The Lua scripts repeat the number.
     pub(crate) const BLOCK: u64 = 16;
 

@@ -23,7 +23,6 @@ mod common;
 mod contract {
     #[cfg(feature = "redis")]
     mod blocking_threads;
-    mod cohorts;
     mod crowd;
     mod diagnostics;
     #[cfg(feature = "file")]
@@ -45,4 +44,5 @@ mod contract {
     mod redis_faults;
     mod scoped_and_lazy;
     mod shared_and_multi_locks;
+    mod turns;
 }

@@ -172,7 +172,7 @@ impl Fence {
         Moment { now: Instant::now(), is_held: self.leases.as_ref().is_some_and(LeaseSet::is_held) }
     }
 
-    /// Spares a lease its cooldown if the lease ends before any work has run. Also ends its cohort,
+    /// Spares a lease its cooldown if the lease ends before any work has run. Also ends its turn,
     /// whose other tokens may be just as stale.
     fn pass_on(&self, result: Result<Action>) -> Result<Action> {
         let ends_lease =
@@ -180,7 +180,7 @@ impl Fence {
         if ends_lease && self.is_writing && self.machine.owns_lease() {
             for held in self.leases.iter().flat_map(LeaseSet::iter) {
                 held.skip_min_hold();
-                held.end_cohort();
+                held.end_turn();
             }
         }
         result

@@ -60,8 +60,10 @@ impl<T, F: Future<Output = Result<T>> + Unpin> Attempts<F> {
                 && let Poll::Ready(reply) = attempt.poll_unpin(cx)
             {
                 self.newest = None;
-                // The replies to earlier attempts would be out of date.
-                self.overdue.retain(|_| reply.is_err());
+                if reply.is_ok() {
+                    // The replies to earlier attempts would be out of date.
+                    self.overdue.clear();
+                }
                 return Poll::Ready((None, reply));
             }
             for index in (0..self.overdue.len()).rev() {
@@ -78,3 +80,6 @@ impl<T, F: Future<Output = Result<T>> + Unpin> Attempts<F> {
         .await
     }
 }
+
+#[cfg(test)]
+mod tests;

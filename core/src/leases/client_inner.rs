@@ -89,7 +89,7 @@ impl ClientInner {
         Self::new(engine, settings, registry, backend)
     }
 
-    fn new(
+    pub(super) fn new(
         engine: &'static Engine,
         settings: &Settings,
         registry: Arc<Registry>,

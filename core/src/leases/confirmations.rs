@@ -1,4 +1,4 @@
-//! Confirms the releases within a [cohort](crate::protocol::cohort), so that a turn hides no loss.
+//! Confirms the releases within a [turn](crate::protocol::turn), so that it hides no loss.
 //!
 //! Such a release passes the grant on at once, but only succeeds when the backend has found the
 //! grant in a request that was sent afterwards. One task sends these renewals, one at a time, and
@@ -7,7 +7,6 @@
 //! The release of the grant itself could overtake a renewal, which would then report a false loss.
 //! So while the task runs, it also sends that release, whose reply confirms the remaining callers.
 
-use std::future::pending;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -106,20 +105,17 @@ impl Confirmations {
                 match state.passed {
                     _ if state.must_release => break,
                     Some(last) if state.confirmed < Some(last) && state.outcome.is_none() => last,
-                    _ => return state.is_running = false,
+                    _ => {
+                        state.is_running = false;
+                        return;
+                    }
                 }
             };
             let mut renewal = pin!(send_renewal(client, held));
             let reply = tokio::select! {
                 biased;
                 reply = &mut renewal => reply,
-                // From now on, a missing grant proves nothing. The renewal stays in flight, because
-                // dropping a request makes Redis reconnect first.
-                () = &mut overdue => tokio::select! {
-                    biased;
-                    () = self.release(client, held) => return,
-                    never = renewal.then(|_| pending()) => never,
-                },
+                () = &mut overdue => return self.release_ahead_of(renewal, client, held).await,
             };
             match reply {
                 Ok(RenewReply::Renewed(_)) => self.confirm(caller),
@@ -136,6 +132,19 @@ impl Confirmations {
             }
         }
         self.release(client, held).await;
+    }
+
+    /// Releases the grant although a renewal has no reply yet, and ignores that reply: from now on,
+    /// a missing grant proves nothing. The renewal stays in flight until the release has ended,
+    /// because dropping a request makes Redis reconnect first.
+    async fn release_ahead_of(&self, renewal: impl Future, client: &ClientInner, held: &HeldLease) {
+        let mut release = pin!(self.release(client, held));
+        tokio::select! {
+            biased;
+            () = &mut release => return,
+            _ = renewal => {}
+        }
+        release.await;
     }
 
     async fn release(&self, client: &ClientInner, held: &HeldLease) {
@@ -179,3 +188,6 @@ async fn send_renewal(client: &ClientInner, held: &HeldLease) -> Result<RenewRep
     let reply = Retry::for_release(held, &client.settings).run(send).await;
     reply.map_err(|e| e.for_lock(&held.waiter.name))
 }
+
+#[cfg(test)]
+mod tests;

@@ -92,7 +92,7 @@ impl LeaseGuard {
 
     async fn renew_once(&self, ttl: Duration) -> Result<()> {
         // A successor must not inherit this ttl, or it could block the lock for longer than its own.
-        self.leases.iter().for_each(|held| held.end_cohort());
+        self.leases.iter().for_each(|held| held.end_turn());
         self.check()?;
         let sent = Instant::now();
         let renewals = self.leases.iter().map(|held| held.renewal_request(ttl, sent)).collect();

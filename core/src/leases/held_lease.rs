@@ -43,11 +43,11 @@ pub(crate) struct HeldLease {
     pub(crate) waiter: Arc<LockRequest>,
     /// The token by which the backend knows the grant.
     pub(crate) token: Token,
-    /// The token that the holder sees. It is higher than `token` for a successor in a cohort.
+    /// The token that the holder sees. It is higher than `token` for a successor in a turn.
     pub(crate) fencing_token: Token,
-    /// The right to pass the grant on within a cohort. A fair lease has no mutex.
-    cohort_entry: Option<std::sync::Mutex<Option<QueueEntry>>>,
-    /// Shared by all leases of a cohort, from its first handover on.
+    /// The right to pass the grant on within a turn. A fair lease has no mutex.
+    turn_entry: Option<std::sync::Mutex<Option<QueueEntry>>>,
+    /// Shared by all leases of a turn, from its first handover on.
     pub(super) confirmations: OnceLock<Arc<Confirmations>>,
     /// True if the backend has revoked the grant, even after this lease's release.
     is_revoked: AtomicBool,
@@ -102,7 +102,7 @@ impl HeldLease {
             waiter,
             token: grant.token,
             fencing_token: grant.token,
-            cohort_entry: None,
+            turn_entry: None,
             confirmations: OnceLock::new(),
             is_revoked: AtomicBool::new(false),
             request_timeout,
@@ -125,22 +125,22 @@ impl HeldLease {
         }
     }
 
-    /// Makes this lease the holder of a cohort, if there is an `entry`.
-    pub(super) fn in_cohort(self, entry: Option<QueueEntry>, fencing_token: Token) -> Self {
-        HeldLease { fencing_token, cohort_entry: entry.map(|entry| Some(entry).into()), ..self }
+    /// Makes this lease the holder of a turn, if there is an `entry`.
+    pub(super) fn in_turn(self, entry: Option<QueueEntry>, fencing_token: Token) -> Self {
+        HeldLease { fencing_token, turn_entry: entry.map(|entry| Some(entry).into()), ..self }
     }
 
-    pub(super) fn lock_cohort_entry(&self) -> Option<MutexGuard<'_, Option<QueueEntry>>> {
-        Some(self.cohort_entry.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner))
+    pub(super) fn lock_turn_entry(&self) -> Option<MutexGuard<'_, Option<QueueEntry>>> {
+        Some(self.turn_entry.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    fn take_cohort_entry(&self) -> Option<QueueEntry> {
-        self.lock_cohort_entry()?.take()
+    fn take_turn_entry(&self) -> Option<QueueEntry> {
+        self.lock_turn_entry()?.take()
     }
 
-    /// Makes this lease the last one of its cohort. Does nothing after its release.
-    pub(crate) fn end_cohort(&self) {
-        drop(self.take_cohort_entry());
+    /// Makes this lease the last one of its turn. Does nothing after its release.
+    pub(crate) fn end_turn(&self) {
+        drop(self.take_turn_entry());
     }
 
     pub(super) fn is_revoked(&self) -> bool {
@@ -189,7 +189,7 @@ impl HeldLease {
     /// non-renewing lease are counted from `now`.
     pub(crate) fn with_options(&self, options: &LockOptions, now: Instant) -> Self {
         let copy = self.with_same_grant(options, now, self.counters.clone());
-        copy.in_cohort(self.take_cohort_entry(), self.fencing_token)
+        copy.in_turn(self.take_turn_entry(), self.fencing_token)
     }
 
     /// Returns a lease that begins at `now`, with this lease's grant and the grant's deadline.

@@ -11,11 +11,13 @@ use super::offer::Offer;
 use crate::diagnostics::info::{LockInfo, WaiterInfo};
 use crate::error::Result;
 use crate::name::Name;
-use crate::protocol::cohort::{Cohort, CohortKey};
 use crate::protocol::contact::Contact;
-use crate::protocol::local_queue::{Call, CallNumber, Ending, LocalQueue, Stage, Turn, Turns};
+use crate::protocol::local_queue::{
+    Call, CallNumber, Ending, LocalQueue, NextStep, ReadyCalls, Stage,
+};
 use crate::protocol::messages::NO_LIMIT;
 use crate::protocol::owner::{OwnerId, OwnerMetadata};
+use crate::protocol::turn::{Turn, TurnKey};
 use crate::protocol::waiter::{Grant, WaitMachine};
 use crate::runtime::clock::{Instant, sleep};
 use crate::runtime::engine::Engine;
@@ -34,7 +36,7 @@ pub(crate) struct LocalQueues {
 
 struct NameState {
     queue: LocalQueue<LocalCall>,
-    /// The grant of the queue's cohort, while no caller holds it.
+    /// The grant of the queue's turn, while no caller holds it.
     offer: Option<Offer>,
     /// The last inspection for a timeout, and the instant at which it was requested.
     inspection: Option<(Instant, Arc<LockInfo>)>,
@@ -44,7 +46,7 @@ struct LocalCall {
     /// Only `inspect` shows this id. The waiter gets another one on the backend.
     owner: OwnerId,
     metadata: OwnerMetadata,
-    turn: oneshot::Sender<Turn>,
+    step: oneshot::Sender<NextStep>,
 }
 
 /// A call's entry in its local queue. Dropping it removes the entry, and lets the next call go.
@@ -64,18 +66,18 @@ impl LocalQueues {
         self.next_number.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Adds a call. Also returns the receiver of its turn, unless the call may be sent at once.
+    /// Adds a call. Also returns the receiver of its next step, unless the call may be sent at once.
     pub(super) fn join(
         self: &Arc<Self>,
         name: &Name,
         call: Call,
         metadata: &OwnerMetadata,
-    ) -> (QueueEntry, Option<oneshot::Receiver<Turn>>) {
+    ) -> (QueueEntry, Option<oneshot::Receiver<NextStep>>) {
         let mut receiver = None;
         let wait = || {
-            let (sender, turn) = oneshot::channel();
-            receiver = Some(turn);
-            LocalCall { owner: OwnerId::random(), metadata: metadata.clone(), turn: sender }
+            let (sender, step) = oneshot::channel();
+            receiver = Some(step);
+            LocalCall { owner: OwnerId::random(), metadata: metadata.clone(), step: sender }
         };
         let new =
             || NameState { queue: LocalQueue::new(call.started), offer: None, inspection: None };
@@ -121,10 +123,10 @@ impl LocalQueues {
         let _dropped_after_unlocking = std::mem::take(&mut *self.by_name());
     }
 
-    /// Ends the cohort of a name, so that its grant isn't passed on.
-    pub(crate) fn end_cohort(self: &Arc<Self>, name: &Name) {
+    /// Ends the turn of a name, so that its grant isn't passed on.
+    pub(crate) fn end_turn(self: &Arc<Self>, name: &Name) {
         self.change(name, Instant::now(), |state| {
-            state.queue.cohort = None;
+            state.queue.turn = None;
             Vec::new()
         });
     }
@@ -134,26 +136,26 @@ impl LocalQueues {
         self: &Arc<Self>,
         name: &Name,
         now: Instant,
-        change: impl FnOnce(&mut NameState) -> Turns<LocalCall>,
+        change: impl FnOnce(&mut NameState) -> ReadyCalls<LocalCall>,
     ) {
         let mut by_name = self.by_name();
         let Some(state) = by_name.get_mut(name) else { return };
-        let mut turns = change(state);
+        let mut ready = change(state);
         let NameState { queue, offer, .. } = state;
-        turns.append(&mut queue.advance(now));
+        ready.append(&mut queue.advance(now));
         let (alarm, unclaimed) = (queue.take_alarm(), offer.take_if(|_| !queue.has_offer()));
         let _dropped_after_unlocking = queue.is_empty().then(|| by_name.remove(name));
         drop(by_name);
         drop(unclaimed);
-        for (local, turn) in turns {
-            let _ = local.turn.send(turn);
+        for (local, step) in ready {
+            let _ = local.step.send(step);
         }
         if let Some(alarm) = alarm {
             self.clone().advance_at(name.clone(), alarm);
         }
     }
 
-    /// Uses the engine, because the callers of a cohort may all be blocked.
+    /// Uses the engine, because the callers of a turn may all be blocked.
     fn advance_at(self: Arc<Self>, name: Name, alarm: Instant) {
         let Ok(engine) = Engine::current() else { return };
         engine.spawn(async move {
@@ -188,13 +190,13 @@ impl RequestSlots {
         &self,
         wait: &WaitMachine,
         metadata: &OwnerMetadata,
-    ) -> (QueueEntry, Option<oneshot::Receiver<Turn>>) {
+    ) -> (QueueEntry, Option<oneshot::Receiver<NextStep>>) {
         let call = Call {
             number: self.queues.next_number(),
             limit: NO_LIMIT,
             burst: self.count,
             is_try: false,
-            cohort_key: None,
+            turn_key: None,
             started: Instant::now(),
             deadline: wait.acquire_deadline(),
         };
@@ -254,16 +256,16 @@ impl QueueEntry {
         QueueEntry { queues: self.queues.take(), name: self.name.clone(), number: self.number }
     }
 
-    /// Makes the call the first holder of a cohort. Dropping a holder's entry ends its cohort.
-    pub(super) fn start_cohort(&self, key: CohortKey, grant: Grant, now: Instant) {
+    /// Makes the call the first holder of a turn. Dropping a holder's entry ends its turn.
+    pub(super) fn start_turn(&self, key: TurnKey, grant: Grant, now: Instant) {
         self.change(now, |NameState { queue, .. }| {
-            let turns = queue.leave(self.number, Ending::Granted, now);
-            queue.cohort = Some(Cohort::new(key, self.number, grant, now));
-            turns
+            let ready = queue.leave(self.number, Ending::Granted, now);
+            queue.turn = Some(Turn::new(key, self.number, grant, now));
+            ready
         });
     }
 
-    /// Offers the holder's grant to the next waiter. Returns false if the cohort ends instead.
+    /// Offers the holder's grant to the next waiter. Returns false if the turn ends instead.
     pub(super) fn pass_on(mut self, offer: impl FnOnce() -> Offer) -> bool {
         let (now, mut is_passed) = (Instant::now(), false);
         self.change(now, |state| {
@@ -277,12 +279,12 @@ impl QueueEntry {
         is_passed
     }
 
-    /// Takes the offer and the call's token, unless the cohort has ended.
+    /// Takes the offer and the call's token, unless the turn has ended.
     pub(super) fn claim(&self, now: Instant) -> Option<(Offer, Token)> {
         let mut claimed = None;
         self.change(now, |NameState { queue, offer, .. }| {
             if offer.as_ref().is_some_and(|offer| offer.previous.is_revoked()) {
-                queue.cohort = None;
+                queue.turn = None;
             }
             claimed = queue.claim(self.number, now).and_then(|token| Some((offer.take()?, token)));
             Vec::new()
@@ -314,7 +316,7 @@ impl QueueEntry {
         self.queues.as_ref().filter(|queues| queues.pid == fork::id())
     }
 
-    fn change(&self, now: Instant, change: impl FnOnce(&mut NameState) -> Turns<LocalCall>) {
+    fn change(&self, now: Instant, change: impl FnOnce(&mut NameState) -> ReadyCalls<LocalCall>) {
         if let Some(queues) = self.queues() {
             queues.change(&self.name, now, change);
         }

@@ -1,6 +1,8 @@
 //! Acquires, renews and releases leases, in the same way for all backends.
 //!
-//! The `protocol` module makes the decisions. This module sends the requests and runs the timers.
+//! This module sends the requests and runs the timers, while the `protocol` module makes most of the
+//! decisions. Two rules depend on requests in flight, so they live here: `confirmations` decides
+//! when a release within a turn has succeeded, and `attempts` decides which late reply counts.
 
 pub(crate) mod acquire;
 mod attempts;

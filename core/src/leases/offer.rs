@@ -1,4 +1,4 @@
-//! A grant on its way from one caller of a cohort to the next; see [`crate::protocol::cohort`].
+//! A grant on its way from one caller of a turn to the next; see [`crate::protocol::turn`].
 
 use std::sync::Arc;
 

@@ -108,7 +108,7 @@ impl EventSink for Registry {
     fn on_revoked(&self, owner: OwnerId) {
         // If the waiter hasn't processed its grant yet, there is no lease to mark as lost. Its
         // first renewal then detects the revocation.
-        // The registry stays locked, so that no successor in a cohort replaces the lease meanwhile.
+        // The registry stays locked, so that no successor in a turn replaces the lease meanwhile.
         if let Some(held) = self.entries().by_owner.get(&owner).and_then(Entry::lease) {
             held.mark_lost(LossReason::Revoked);
         }

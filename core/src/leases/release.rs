@@ -1,5 +1,13 @@
 //! Releases leases and withdraws waiters. Both continue in the background when their caller
 //! stops waiting.
+//!
+//! A release takes these steps:
+//!
+//! 1. [`begin_release`] ends the lease for its holder, and offers the grant to the next caller of
+//!    its turn, if there is one.
+//! 2. [`complete_release`] waits for the outcome. A caller that has passed the grant on waits for its
+//!    [confirmation](super::confirmations), and any other calls [`release_grant`].
+//! 3. [`send_release`] sends the request, and retries it.
 
 use std::future::Future;
 use std::ops::RangeInclusive;
@@ -52,7 +60,7 @@ pub(crate) async fn release(
         LeaseState::Released | LeaseState::Detached => return Ok(ReleaseReply::Released),
         LeaseState::Lost => return Ok(ReleaseReply::Lost),
     }
-    let work = SpawnOnDrop::new(client, release_with_retries(client, held));
+    let work = SpawnOnDrop::new(client, complete_release(client, held));
     let reply = with_timeout(timeout, work).await;
     reply.unwrap_or_else(|| Err(Error::no_reply(timeout).for_lock(&held.waiter.name)))
 }
@@ -61,7 +69,7 @@ pub(crate) async fn release(
 pub(crate) fn release_in_background(client: &Arc<ClientInner>, held: &Arc<HeldLease>) {
     let _close_blocker = client.block_close();
     if begin_release(client, held) == LeaseState::Held {
-        client.spawn_cleanup(release_with_retries(client, held));
+        client.spawn_cleanup(complete_release(client, held));
     }
 }
 
@@ -112,10 +120,10 @@ pub(super) fn release_each(client: &Arc<ClientInner>, leases: &[Arc<HeldLease>])
 
 /// Changes a held lease to [`LeaseState::Releasing`] and returns its previous state.
 ///
-/// Passes the grant on if a caller of the lease's cohort waits for it.
+/// Passes the grant on if a caller of the lease's turn waits for it.
 fn begin_release(client: &Arc<ClientInner>, held: &Arc<HeldLease>) -> LeaseState {
     // A concurrent release waits here. It would otherwise release the successor's grant.
-    let mut cohort_entry = held.lock_cohort_entry();
+    let mut turn_entry = held.lock_turn_entry();
     let state = held.begin_release();
     let mut to_start = None;
     let offer = || {
@@ -123,7 +131,7 @@ fn begin_release(client: &Arc<ClientInner>, held: &Arc<HeldLease>) -> LeaseState
         to_start = confirmations.add(held.fencing_token).then_some(confirmations);
         Offer::new(client, held)
     };
-    if let Some(entry) = cohort_entry.as_mut().and_then(|entry| entry.take())
+    if let Some(entry) = turn_entry.as_mut().and_then(|entry| entry.take())
         && state == LeaseState::Held
         && entry.pass_on(offer)
     {
@@ -141,7 +149,7 @@ fn begin_release(client: &Arc<ClientInner>, held: &Arc<HeldLease>) -> LeaseState
 }
 
 /// Completes the release of a lease, unless a concurrent call has done so.
-fn release_with_retries(
+fn complete_release(
     client: &Arc<ClientInner>,
     held: &Arc<HeldLease>,
 ) -> impl Future<Output = Result<ReleaseReply>> + Send + 'static {
@@ -164,7 +172,7 @@ fn release_with_retries(
     }
 }
 
-/// Releases a lease's grant on the backend, without overtaking the confirmations of its cohort.
+/// Releases a lease's grant on the backend, without overtaking the confirmations of its turn.
 async fn release_grant(client: &ClientInner, held: &HeldLease) -> Result<ReleaseReply> {
     match held.confirmations.get() {
         Some(confirmations) if confirmations.delegate_release() => {

@@ -23,11 +23,11 @@ use crate::diagnostics::describe::waiters_ahead;
 use crate::error::{Error, ErrorKind, Result};
 use crate::name::Name;
 use crate::options::LockOptions;
-use crate::protocol::cohort::CohortKey;
 use crate::protocol::contact::Contact;
-use crate::protocol::local_queue::{Call, Ending, Stage, Turn};
+use crate::protocol::local_queue::{Call, Ending, NextStep, Stage};
 use crate::protocol::messages::{AcquireMode, AcquireReply, LockRequest, Predecessor};
 use crate::protocol::owner::{OwnerId, OwnerMetadata};
+use crate::protocol::turn::TurnKey;
 use crate::protocol::waiter::{Action, Event, Grant, Leftover, WaitConfig, WaitMachine};
 use crate::runtime::clock::{Instant, sleep};
 
@@ -49,7 +49,7 @@ pub(super) struct Acquire<'a> {
     counters: &'a Arc<Counters>,
     metadata: OwnerMetadata,
     resumes: Option<Predecessor>,
-    cohort_key: Option<CohortKey>,
+    turn_key: Option<TurnKey>,
     wait: WaitMachine,
     has_restarted: bool,
     /// The trace of the holder that this call waits for, once a background request has fetched it.
@@ -58,7 +58,7 @@ pub(super) struct Acquire<'a> {
     /// The call's request slot, from the end of its wait for the name until its first reply.
     slot: Option<QueueEntry>,
     /// Ends the local wait. `None` if the call needn't wait locally.
-    turn: Option<oneshot::Receiver<Turn>>,
+    step: Option<oneshot::Receiver<NextStep>>,
     /// Makes `Client::close` wait until this acquire has finished or has started to leave the
     /// queue.
     _close_blocker: TaskTrackerToken,
@@ -85,20 +85,20 @@ impl<'a> Acquire<'a> {
             retry_interval: client.settings.retry_interval(),
         };
         let wait = WaitMachine::new(config, mode, now);
-        let cohort_key =
-            (!options.fair).then(|| CohortKey::new(options.ttl, options.metadata.as_deref()));
+        let turn_key =
+            (!options.fair).then(|| TurnKey::new(options.ttl, options.metadata.as_deref()));
         let call = Call {
             number: client.local_queues.next_number(),
             limit: options.holder_limit(),
             burst: client.settings.backend_kind.burst(),
             is_try: mode == AcquireMode::Try,
-            cohort_key,
+            turn_key,
             started: now,
             deadline: wait.acquire_deadline(),
         };
         let text = options.metadata.as_ref().unwrap_or(&client.metadata).clone();
         let metadata = OwnerMetadata { text, trace: trace.cloned() };
-        let (entry, turn) = match resumes {
+        let (entry, step) = match resumes {
             // The local waiters wait for this very lease, so its resume must not wait for them.
             Some(_) => (QueueEntry::outside_queue(name), None),
             None => client.local_queues.join(name, call, &metadata),
@@ -110,32 +110,32 @@ impl<'a> Acquire<'a> {
             counters,
             metadata,
             resumes,
-            cohort_key,
+            turn_key,
             wait,
             has_restarted: false,
             holder_trace: None,
             entry,
             slot: None,
-            turn,
+            step,
             _close_blocker: client.block_close(),
         }
     }
 
-    /// Waits for the call's turn, and then for the lock. Returns `None` if `try_acquire` fails.
+    /// Waits in the local queue, and then for the lock. Returns `None` if `try_acquire` fails.
     pub(super) async fn run(
         &mut self,
         mut cancelled: Pin<&mut (impl Future<Output = ()> + Send)>,
     ) -> Result<Option<LeaseGuard>> {
-        while let Some(turn) = self.turn.take().or_else(|| self.ask_for_slot()) {
-            match self.wait_locally(turn, cancelled.as_mut()).await {
-                Ok(Turn::Send) => {}
-                Ok(Turn::Claim) => {
+        while let Some(step) = self.step.take().or_else(|| self.ask_for_slot()) {
+            match self.wait_locally(step, cancelled.as_mut()).await {
+                Ok(NextStep::Send) => {}
+                Ok(NextStep::Claim) => {
                     if let Some(lease) = self.claim_offer() {
                         // `close` may have missed this lease; see `into_lease`.
                         return self.client.check_usable().map(|()| Some(lease));
                     }
                 }
-                Ok(Turn::Busy) => return Ok(None),
+                Ok(NextStep::Busy) => return Ok(None),
                 // The boxes keep the future of a local waiter small.
                 Err(error) => return Err(Box::pin(self.explain_local_failure(error)).await),
             }
@@ -150,12 +150,12 @@ impl<'a> Acquire<'a> {
         }
     }
 
-    /// Takes over the grant of the cohort's previous holder, unless the cohort has ended.
+    /// Takes over the grant of the turn's previous holder, unless the turn has ended.
     fn claim_offer(&mut self) -> Option<LeaseGuard> {
         let now = Instant::now();
         let (offer, token) = self.entry.claim(now)?;
         let held = offer.previous.with_same_grant(self.options, now, self.counters.clone());
-        let held = Arc::new(held.in_cohort(Some(self.entry.take()), token));
+        let held = Arc::new(held.in_turn(Some(self.entry.take()), token));
         self.client.add_lease(&held, RenewPolicy::Never);
         // A revocation since the claim has only reached the previous lease.
         if offer.previous.is_revoked() {
@@ -165,27 +165,27 @@ impl<'a> Acquire<'a> {
         Some(LeaseGuard::new(held, self.client.clone(), None))
     }
 
-    /// Returns the receiver of the call's turn if the call must wait for a request slot.
-    fn ask_for_slot(&mut self) -> Option<oneshot::Receiver<Turn>> {
+    /// Returns the receiver of the call's next step if the call must wait for a request slot.
+    fn ask_for_slot(&mut self) -> Option<oneshot::Receiver<NextStep>> {
         let slots = self.client.request_slots.as_ref().filter(|_| self.slot.is_none())?;
-        let (slot, turn) = slots.join(&self.wait, &self.metadata);
+        let (slot, step) = slots.join(&self.wait, &self.metadata);
         self.slot = Some(slot);
-        turn
+        step
     }
 
     async fn wait_locally(
         &mut self,
-        mut turn: oneshot::Receiver<Turn>,
+        mut step: oneshot::Receiver<NextStep>,
         mut cancelled: Pin<&mut impl Future<Output = ()>>,
-    ) -> Result<Turn> {
+    ) -> Result<NextStep> {
         let mut result = None;
         loop {
             self.client.check_usable()?;
             let now = Instant::now();
             let (contact, latest) = self.slot.as_ref().unwrap_or(&self.entry).heartbeat(now);
             let until = self.wait.check_local_wait(&contact, latest, now)?;
-            if let Some(turn) = result {
-                return Ok(turn);
+            if let Some(step) = result {
+                return Ok(step);
             }
             if self.slot.is_some() {
                 self.entry.report(&contact);
@@ -194,7 +194,7 @@ impl<'a> Acquire<'a> {
             tokio::select! {
                 biased;
                 () = cancelled.as_mut() => return Err(Error::cancelled(self.name)),
-                turn = &mut turn => result = Some(turn.map_err(|_| Error::closed())?),
+                step = &mut step => result = Some(step.map_err(|_| Error::closed())?),
                 () = sleep(now.until(until)) => {}
             }
         }
@@ -278,7 +278,7 @@ impl<'a, 'b> Waiter<'a, 'b> {
         let client = self.acquire.client;
         let mut event = Event::Started { jitter: self.request.owner.fraction() };
         loop {
-            let (Acquire { wait, entry, slot, cohort_key, .. }, now) =
+            let (Acquire { wait, entry, slot, turn_key, .. }, now) =
                 (&mut *self.acquire, Instant::now());
             let action = wait.handle(event, now);
             let news = wait.take_news();
@@ -305,8 +305,8 @@ impl<'a, 'b> Waiter<'a, 'b> {
                     event = self.next_event(until, cancelled.as_mut()).await;
                 }
                 Action::Hold(grant) => {
-                    match *cohort_key {
-                        Some(key) => entry.start_cohort(key, grant, now),
+                    match *turn_key {
+                        Some(key) => entry.start_turn(key, grant, now),
                         None => entry.finish(Ending::Granted, now),
                     }
                     return self.into_lease(grant).map(Outcome::Held);
@@ -386,7 +386,7 @@ impl<'a, 'b> Waiter<'a, 'b> {
 
     fn into_lease(mut self, grant: Grant) -> Result<LeaseGuard> {
         self.is_settled = true;
-        let cohort_entry = self.acquire.cohort_key.map(|_| self.acquire.entry.take());
+        let turn_entry = self.acquire.turn_key.map(|_| self.acquire.entry.take());
         let Acquire { client, options, counters, wait, holder_trace, .. } = &*self.acquire;
         let held = HeldLease::new(
             self.request.clone(),
@@ -397,7 +397,7 @@ impl<'a, 'b> Waiter<'a, 'b> {
             Instant::now(),
             Arc::clone(counters),
         );
-        let held = Arc::new(held.in_cohort(cohort_entry, grant.token));
+        let held = Arc::new(held.in_turn(turn_entry, grant.token));
         client.add_lease(&held, RenewPolicy::Never);
         let lease = LeaseGuard::new(held, Arc::clone(client), holder_trace.clone());
         // `close` only knows the leases that it finds in the registry, so it may have missed

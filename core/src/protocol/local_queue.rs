@@ -11,22 +11,22 @@
 //!   Otherwise, the backend would only get waiters that are about to give up.
 //! - **Tries** share their replies, and fail without a request behind a local waiter.
 //! - **Silence.** A waiter doesn't count while its caller fails to poll it.
-//! - **Unfair waiters** go one at a time, and none goes while the client has a [`Cohort`]. So other
-//!   clients wait for two cohorts at most. A cohort only serves the first waiter, so it skips none.
+//! - **Unfair waiters** go one at a time, and none goes while the client has a [`Turn`]. So other
+//!   clients wait for two turns at most. A turn only serves the first waiter, so it skips none.
 //!
 //! A client also uses one such queue for all its names, to limit its requests in flight. A call
 //! leaves that queue with its first reply.
 //!
-//! Only a cohort grants a lock here. Any other mistake can delay a caller but can't break exclusion.
+//! Only a turn grants a lock here. Any other mistake can delay a caller but can't break exclusion.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::protocol::cohort::{Cohort, CohortKey};
 use crate::protocol::contact::Contact;
 use crate::protocol::instant::Instant;
 use crate::protocol::messages::NO_LIMIT;
 use crate::protocol::timing::last_stretch;
+use crate::protocol::turn::{Turn, TurnKey};
 use crate::token::Token;
 
 /// The longest time between two checks of a local waiter.
@@ -51,7 +51,7 @@ pub(crate) struct LocalQueue<T> {
     sent: Vec<Sent>,
     waiters: BTreeMap<CallNumber, Local<T>>,
     tries: BTreeMap<CallNumber, Local<T>>,
-    pub(crate) cohort: Option<Cohort>,
+    pub(crate) turn: Option<Turn>,
     /// The backend's health, as the sent calls have seen it.
     pub(crate) contact: Contact,
     /// A moving average of the time for which a waiter stays on the backend.
@@ -60,7 +60,7 @@ pub(crate) struct LocalQueue<T> {
     awake_at: [Instant; 2],
 }
 
-/// The properties of a call that decide its turn.
+/// The properties of a call that decide when it may go.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Call {
     pub(crate) number: CallNumber,
@@ -69,7 +69,7 @@ pub(crate) struct Call {
     pub(crate) burst: u16,
     pub(crate) is_try: bool,
     /// `None` for a fair call.
-    pub(crate) cohort_key: Option<CohortKey>,
+    pub(crate) turn_key: Option<TurnKey>,
     pub(crate) started: Instant,
     /// The end of the call's timeout.
     pub(crate) deadline: Instant,
@@ -117,19 +117,19 @@ pub(crate) enum Ending {
     GaveUp,
 }
 
-/// The end of a local wait.
+/// The next step of a call whose local wait is over.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Turn {
+pub(crate) enum NextStep {
     /// The call goes to the backend now.
     Send,
-    /// The call has its cohort's offer. It goes to the backend if its claim comes too late.
+    /// The call has its turn's offer. It goes to the backend if its claim comes too late.
     Claim,
     /// The try fails, because the lock isn't free.
     Busy,
 }
 
-/// The local calls to wake.
-pub(crate) type Turns<T> = Vec<(T, Turn)>;
+/// The local calls to wake, each with its next step.
+pub(crate) type ReadyCalls<T> = Vec<(T, NextStep)>;
 
 impl<T> LocalQueue<T> {
     pub(crate) fn new(now: Instant) -> Self {
@@ -137,7 +137,7 @@ impl<T> LocalQueue<T> {
             sent: Vec::new(),
             waiters: BTreeMap::new(),
             tries: BTreeMap::new(),
-            cohort: None,
+            turn: None,
             contact: Contact::default(),
             stay: Duration::ZERO,
             awake_at: [now; 2],
@@ -148,7 +148,7 @@ impl<T> LocalQueue<T> {
         self.sent.is_empty()
             && self.waiters.is_empty()
             && self.tries.is_empty()
-            && self.cohort.is_none()
+            && self.turn.is_none()
     }
 
     /// Returns the local waiters, in order.
@@ -190,10 +190,10 @@ impl<T> LocalQueue<T> {
         Contact { is_busy, ..self.contact.clone() }
     }
 
-    /// Returns true if a local waiter waits for the lock, and not just for its turn to ask.
+    /// Returns true if a local waiter waits for the lock, and not just for room to ask.
     fn is_busy_for(&self, call: &Call) -> bool {
         self.contact.is_busy
-            || self.cohort.is_some()
+            || self.turn.is_some()
             || self.waiters.len() >= call.limit as usize
             || self.sent.iter().any(|sent| sent.call.limit == 1)
     }
@@ -205,34 +205,39 @@ impl<T> LocalQueue<T> {
         }
     }
 
-    /// Frees the grant of a cohort's holder. Returns false if no waiter may take the grant.
+    /// Frees the grant of a turn's holder. Returns false if no waiter may take the grant.
     pub(crate) fn pass_on(&mut self, holder: CallNumber, now: Instant) -> bool {
-        self.successor(now).is_some() && self.cohort.as_mut().is_some_and(|it| it.free(holder, now))
+        self.successor(now).is_some() && self.turn.as_mut().is_some_and(|it| it.free(holder, now))
     }
 
-    /// Returns the token of a call that has got [`Turn::Claim`], unless its cohort has ended.
+    /// Returns the token of a call that has got [`NextStep::Claim`], unless its turn has ended.
     pub(crate) fn claim(&mut self, number: CallNumber, now: Instant) -> Option<Token> {
-        let token = self.cohort.as_mut()?.claim(number, now)?;
+        let token = self.turn.as_mut()?.claim(number, now)?;
         self.sent.retain(|sent| sent.call.number != number);
         Some(token)
     }
 
     pub(crate) fn has_offer(&self) -> bool {
-        self.cohort.as_ref().is_some_and(Cohort::is_offered)
+        self.turn.as_ref().is_some_and(Turn::is_offered)
     }
 
     /// Returns an instant at which the caller must call [`advance`](Self::advance), to end the
-    /// cohort. A lock without waiters needs no alarm.
+    /// turn. A lock without waiters needs no alarm.
     pub(crate) fn take_alarm(&mut self) -> Option<Instant> {
-        self.cohort.as_mut().filter(|it| it.is_offered() || !self.waiters.is_empty())?.take_alarm()
+        self.turn.as_mut().filter(|it| it.is_offered() || !self.waiters.is_empty())?.take_alarm()
     }
 
     /// Removes a call. Returns the tries that its result decides.
-    pub(crate) fn leave(&mut self, number: CallNumber, ending: Ending, now: Instant) -> Turns<T> {
-        match &mut self.cohort {
-            Some(cohort) if ending != Ending::Granted => cohort.leave(number),
-            // A new grant shows that the backend has ended the cohort's grant.
-            _ => self.cohort = None,
+    pub(crate) fn leave(
+        &mut self,
+        number: CallNumber,
+        ending: Ending,
+        now: Instant,
+    ) -> ReadyCalls<T> {
+        match &mut self.turn {
+            Some(turn) if ending != Ending::Granted => turn.leave(number),
+            // A new grant shows that the backend has ended the turn's grant.
+            _ => self.turn = None,
         }
         let Some(index) = self.sent.iter().position(|sent| sent.call.number == number) else {
             self.waiters.remove(&number);
@@ -250,61 +255,61 @@ impl<T> LocalQueue<T> {
         };
         let is_busy = |_: &_, local: &mut Local<T>| local.call.limit <= highest_limit;
         let busy = self.tries.extract_if(..=last_number, is_busy);
-        busy.map(|(_, local)| (local.data, Turn::Busy)).collect()
+        busy.map(|(_, local)| (local.data, NextStep::Busy)).collect()
     }
 
     /// Returns the calls whose local wait is over. Call it after each change.
-    pub(crate) fn advance(&mut self, now: Instant) -> Turns<T> {
+    pub(crate) fn advance(&mut self, now: Instant) -> ReadyCalls<T> {
         if now >= self.awake_at[1].plus(SILENCE) {
             self.awake_at = [self.awake_at[1], now];
         }
-        let mut turns = Vec::new();
-        while let Some((call, turn)) =
+        let mut ready = Vec::new();
+        while let Some((call, step)) =
             self.next_offer(now).or_else(|| self.next_waiter(now)).or_else(|| self.next_try(now))
         {
             let calls = if call.is_try { &mut self.tries } else { &mut self.waiters };
             let Some(local) = calls.remove(&call.number) else { break };
-            if turn != Turn::Busy {
+            if step != NextStep::Busy {
                 self.send(call, now);
             }
-            turns.push((local.data, turn));
+            ready.push((local.data, step));
         }
-        turns
+        ready
     }
 
-    /// Offers a free grant to the next waiter, and removes a cohort that has ended.
-    fn next_offer(&mut self, now: Instant) -> Option<(Call, Turn)> {
+    /// Offers a free grant to the next waiter, and removes a turn that has ended.
+    fn next_offer(&mut self, now: Instant) -> Option<(Call, NextStep)> {
         let mut successor = None;
-        if self.cohort.as_ref()?.is_free() {
+        if self.turn.as_ref()?.is_free() {
             successor = self.successor(now);
-            self.cohort.as_mut()?.offer(successor.map(|call| call.number));
+            self.turn.as_mut()?.offer(successor.map(|call| call.number));
         }
-        self.cohort.take_if(|cohort| !cohort.is_open(now));
-        self.cohort.as_ref().and(successor).map(|call| (call, Turn::Claim))
+        self.turn.take_if(|turn| !turn.is_open(now));
+        self.turn.as_ref().and(successor).map(|call| (call, NextStep::Claim))
     }
 
     /// Returns the first waiter if it may share the grant, and no earlier one is on the backend.
     fn successor(&self, now: Instant) -> Option<Call> {
-        let key = self.cohort.as_ref()?.key;
-        let next = self.alive(&self.waiters).next().filter(|call| call.cohort_key == Some(key))?;
+        let key = self.turn.as_ref()?.key;
+        let next = self.alive(&self.waiters).next().filter(|call| call.turn_key == Some(key))?;
         let is_ahead = |sent: &Sent| sent.call.number < next.number && sent.stage != Stage::Leaving;
         (!self.active(false, now).any(is_ahead)).then_some(next)
     }
 
-    fn next_waiter(&self, now: Instant) -> Option<(Call, Turn)> {
+    fn next_waiter(&self, now: Instant) -> Option<(Call, NextStep)> {
         let first = self.alive(&self.waiters).next().filter(|call| self.has_room(call, now))?;
         if !self.is_busy_for(&first) {
-            return Some((first, Turn::Send));
+            return Some((first, NextStep::Send));
         }
         let has_time = |call: &Call| {
             let timeout = call.started.until(call.deadline);
             now.until(call.deadline) >= (self.stay * 2).min(last_stretch(timeout))
         };
         let best = self.alive(&self.waiters).find(has_time);
-        Some((best.filter(|call| self.has_room(call, now)).unwrap_or(first), Turn::Send))
+        Some((best.filter(|call| self.has_room(call, now)).unwrap_or(first), NextStep::Send))
     }
 
-    fn next_try(&self, now: Instant) -> Option<(Call, Turn)> {
+    fn next_try(&self, now: Instant) -> Option<(Call, NextStep)> {
         let call = self.alive(&self.tries).next()?;
         // Readers and permits may only wait here for a moment, on their way to a lock with room.
         let would_overtake = self.alive(&self.waiters).next().is_some_and(|waiter| {
@@ -312,9 +317,9 @@ impl<T> LocalQueue<T> {
                 || self.active(false, now).any(|sent| sent.stage == Stage::Queued)
         });
         if would_overtake && self.contact.failure.is_none() {
-            return Some((call, Turn::Busy));
+            return Some((call, NextStep::Busy));
         }
-        self.has_room(&call, now).then_some((call, Turn::Send))
+        self.has_room(&call, now).then_some((call, NextStep::Send))
     }
 
     fn send(&mut self, call: Call, now: Instant) {
@@ -325,7 +330,7 @@ impl<T> LocalQueue<T> {
 
     /// Returns true if the call may be sent now. Waiters and tries take no room from each other.
     fn has_room(&self, call: &Call, now: Instant) -> bool {
-        if call.cohort_key.is_some() && !call.is_try && self.has_or_awaits_cohort(now) {
+        if call.turn_key.is_some() && !call.is_try && self.has_or_awaits_turn(now) {
             return false;
         }
         let limit = call.limit as usize;
@@ -348,10 +353,9 @@ impl<T> LocalQueue<T> {
         }
     }
 
-    fn has_or_awaits_cohort(&self, now: Instant) -> bool {
-        let awaits = |sent: &Sent| sent.call.cohort_key.is_some() && sent.stage != Stage::Leaving;
-        self.cohort.as_ref().is_some_and(|it| it.is_open(now))
-            || self.active(false, now).any(awaits)
+    fn has_or_awaits_turn(&self, now: Instant) -> bool {
+        let awaits = |sent: &Sent| sent.call.turn_key.is_some() && sent.stage != Stage::Leaving;
+        self.turn.as_ref().is_some_and(|it| it.is_open(now)) || self.active(false, now).any(awaits)
     }
 
     /// Returns the sent tries, or the sent waiters, that take up room.

@@ -1,6 +1,5 @@
 //! The locking rules as pure logic, without I/O, clocks or tokio.
 
-pub(crate) mod cohort;
 pub(crate) mod contact;
 pub(crate) mod detached;
 pub(crate) mod instant;
@@ -10,4 +9,5 @@ pub(crate) mod owner;
 pub(crate) mod table;
 mod timeouts;
 pub(crate) mod timing;
+pub(crate) mod turn;
 pub(crate) mod waiter;

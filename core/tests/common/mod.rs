@@ -29,7 +29,7 @@ pub(crate) fn lock(client: &Client, name: &str, ttl: Duration) -> Lock {
     client.lock_with(name, LockOptions::new().ttl(ttl)).expect("valid options")
 }
 
-/// Returns a lock with FIFO order, whose first two waiters go to the backend at once.
+/// Returns a fair lock, whose first two waiters go to the backend at once.
 pub(crate) fn fair_lock(client: &Client, name: &str) -> Lock {
     client.lock_with(name, LockOptions::new().fair(true)).expect("valid options")
 }

@@ -15,8 +15,8 @@ use crate::common::{Fixture, expect_soon, ms, on_each_backend};
 
 on_each_backend!(
     g11_the_lock_is_held_during_the_work_and_free_on_return,
-    g11_a_rejected_token_ends_its_cohort,
-    g11_each_caller_of_a_cohort_writes_its_own_token
+    g11_a_rejected_token_ends_its_turn,
+    g11_each_caller_of_a_turn_writes_its_own_token
 );
 
 type AnyError = Box<dyn std::error::Error + Send + Sync>;
@@ -156,7 +156,7 @@ async fn g11_the_lock_is_held_during_the_work_and_free_on_return(fixture: Fixtur
 }
 
 /// Runs two transactions that wait behind an unfair lease. Returns the owners of all three leases.
-async fn run_cohort(fixture: &Fixture, database: Database) -> [String; 3] {
+async fn run_turn(fixture: &Fixture, database: Database) -> [String; 3] {
     let lock = fixture.client().await.lock_with("a", LockOptions::new().fair(false)).unwrap();
     let first = lock.acquire().await.unwrap();
     let work = async |transaction: &mut Transaction, lease: &fencelock::Lease| {
@@ -169,13 +169,13 @@ async fn run_cohort(fixture: &Fixture, database: Database) -> [String; 3] {
     [first.owner(), second.unwrap(), third.unwrap()]
 }
 
-async fn g11_each_caller_of_a_cohort_writes_its_own_token(fixture: Fixture) {
-    run_cohort(&fixture, Database::default()).await;
+async fn g11_each_caller_of_a_turn_writes_its_own_token(fixture: Fixture) {
+    run_turn(&fixture, Database::default()).await;
 }
 
-async fn g11_a_rejected_token_ends_its_cohort(fixture: Fixture) {
+async fn g11_a_rejected_token_ends_its_turn(fixture: Fixture) {
     let database = Database::default().fail("fence", CONSTRAINT_NAME);
-    let [stale, later @ ..] = run_cohort(&fixture, database).await;
+    let [stale, later @ ..] = run_turn(&fixture, database).await;
     assert!(!later.contains(&stale));
 }
 

@@ -14,7 +14,7 @@ use crate::network::TCP_TIMEOUT;
 use crate::plan::{Feature, Topology};
 use crate::workload::{self, Program, Work, random_duration};
 use crate::world::{World, trace};
-use crate::{cohorts, outages, scenarios, servers, travel};
+use crate::{outages, scenarios, servers, travel, turns};
 
 const MINUTE: Duration = Duration::from_secs(60);
 const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -35,7 +35,7 @@ pub(crate) async fn run(world: Rc<World>) {
     history.outages().await;
     let has = |feature| history.world.plan.features.contains(&feature);
     if has(Feature::Crowd) && !has(Feature::Fair) {
-        cohorts::run(&history.world).await;
+        turns::run(&history.world).await;
     } else {
         scenarios::run(&history.world).await;
         if history.world.plan.topology != Topology::Quorum {

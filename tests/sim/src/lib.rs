@@ -28,7 +28,7 @@
 //! | `outages` | a short outage or a slow server loses no lease, and fails no call |
 //! | `scenarios` | short timeouts, dead and slow waiters, a majority that forgets a lease |
 //! | `travel` | at most one resume succeeds |
-//! | `cohorts` | the limits of a turn, the wait of a lone caller, no hidden and no false loss |
+//! | `turns` | the limits of a turn, the wait of a lone caller, no hidden and no false loss |
 //! | `history` | no call hangs, no lock is left, and an idle client sends nothing |
 //!
 //! The checks make the same exceptions as the guarantees. After lost data, a clock that jumps
@@ -51,7 +51,6 @@ use self::redis::Redis;
 pub use self::world::Mode;
 use self::world::{World, trace};
 
-mod cohorts;
 mod database;
 mod executor;
 mod faults;
@@ -66,6 +65,7 @@ mod safety;
 mod scenarios;
 mod servers;
 mod travel;
+mod turns;
 mod workload;
 mod world;
 

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use crate::cohorts;
 use crate::executor::{Process, Time};
 use crate::outages::SLOW_GRANT;
 use crate::plan::Topology;
+use crate::turns;
 use crate::workload::{Call, CallKind, FOREVER, Outcome};
 use crate::world::World;
 
@@ -76,7 +76,7 @@ impl Phase<'_> {
         let Call { id, ttl, granted_for, .. } = *call;
         // A try's deadline counts from its start (G2), even if a split vote took several rounds.
         let rounds = (call.returned - call.began) * (call.kind == CallKind::Try).into();
-        let inherited = cohorts::MAX_TIME.min(ttl / 10) * (!call.is_fair).into();
+        let inherited = turns::MAX_TIME.min(ttl / 10) * (!call.is_fair).into();
         assert!(
             granted_for + inherited + rounds + self.prompt >= due,
             "short lease: #{id} began with {granted_for:?} of {ttl:?}"
@@ -187,8 +187,8 @@ impl Phase<'_> {
         });
         let may_pass = |other: &Call| {
             let may_share = call.limit.min(other.limit) > 1;
-            // A cohort passes the waiters that the servers have.
-            let is_successor = !other.is_fair && self.may_follow_in_cohort(other);
+            // A turn passes the waiters that the servers have.
+            let is_successor = !other.is_fair && self.may_follow_in_turn(other);
             // A quorum has no order between clients.
             self.is_quorum() && other.process != call.process
                 || is_successor && (call.is_fair || other.process != call.process)
@@ -225,10 +225,10 @@ impl Phase<'_> {
     }
 
     /// Returns true if an unfair call of the same client had the lock just before this call.
-    fn may_follow_in_cohort(&self, call: &Call) -> bool {
+    fn may_follow_in_turn(&self, call: &Call) -> bool {
         self.rivals(call).any(|other| {
             let (start, end) = self.occupation(other);
-            other.tag == call.tag && start <= call.returned && call.began <= end + cohorts::MAX_TIME
+            other.tag == call.tag && start <= call.returned && call.began <= end + turns::MAX_TIME
         })
     }
 

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use fencelock::{ErrorKind, Lease};
 
-use crate::cohorts;
 use crate::executor::{Time, now};
 use crate::faults::Fault;
 use crate::plan::{Feature, Topology};
 use crate::redis::Data;
 use crate::servers::Node;
+use crate::turns;
 use crate::workload::{Call, CallKind, FOREVER, Outcome};
 use crate::world::{World, trace};
 
@@ -91,13 +91,13 @@ pub(crate) fn observe_clocks(world: &World) {
 fn turn_start(calls: &[Call], call: &Call) -> Time {
     let is_predecessor = |other: &&Call| {
         let is_in_block = |token: &u64| {
-            call.tokens.iter().any(|own| (token + 1..token + cohorts::MAX_CALLERS).contains(own))
+            call.tokens.iter().any(|own| (token + 1..token + turns::MAX_CALLERS).contains(own))
         };
         // A transaction, and a wait for several names, hold leases that the program doesn't see.
         let is_opaque = other.kind == CallKind::Transaction || other.names.len() > 1;
         other.tag == call.tag
             && other.names.iter().any(|name| call.names.contains(name))
-            && call.began <= other.returned + cohorts::MAX_TIME.mul_f64(1.01)
+            && call.began <= other.returned + turns::MAX_TIME.mul_f64(1.01)
             && (is_opaque || other.tokens.iter().any(is_in_block))
     };
     calls.iter().filter(is_predecessor).map(|other| other.began).fold(call.began, Time::min)

@@ -24,7 +24,7 @@ pub(crate) struct Call {
     pub(crate) kind: CallKind,
     pub(crate) limit: u32,
     pub(crate) is_fair: bool,
-    /// The metadata, by which the checks find the lease on the servers. A cohort needs equal ones.
+    /// The metadata, by which the checks find the lease on the servers. A turn needs equal ones.
     pub(crate) tag: String,
     pub(crate) ttl: Duration,
     /// The longest ttl that the call or its renewals have asked for.

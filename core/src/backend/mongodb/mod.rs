@@ -100,7 +100,7 @@ struct MongoDbInner {
     /// they don't count polls and don't know the size of the pool.
     ordinary_requests: Semaphore,
     acquires: Throttle,
-    /// Releases have their own turns, so that they never wait for an acquire.
+    /// Releases have their own permits, so that they never wait for an acquire.
     releases: Throttle,
     ttl_index: TtlIndex,
     request_timeout: Duration,
@@ -210,7 +210,7 @@ impl Backend for MongoDb {
     fn acquire(&self, waiter: &Arc<LockRequest>, mode: AcquireMode) -> ReplyFuture<AcquireReply> {
         let waiter = waiter.clone();
         self.send_in_task(|inner| async move {
-            let _turn = inner.acquires.turn(&waiter.name).await;
+            let _permit = inner.acquires.permit(&waiter.name).await;
             let _permit = inner.ordinary_requests.acquire().await;
             inner.acquire(&waiter, mode).await
         })
@@ -232,11 +232,11 @@ impl Backend for MongoDb {
         match token {
             Some(_) if is_exclusive => Box::pin(release(self.inner.clone())),
             Some(_) => self.send_in_task(|inner| async move {
-                let _turn = inner.releases.turn(&name).await;
+                let _permit = inner.releases.permit(&name).await;
                 release(inner).await
             }),
             None => self.send_in_task(|inner| async move {
-                let _turn = inner.acquires.turn(&name).await;
+                let _permit = inner.acquires.permit(&name).await;
                 let _permit = inner.ordinary_requests.acquire().await;
                 release(inner.clone()).await
             }),

@@ -18,8 +18,8 @@ const MAX_IN_FLIGHT: usize = 4;
 pub(super) struct Throttle(Mutex<HashMap<Name, Weak<Semaphore>>>);
 
 impl Throttle {
-    /// Waits for a turn, which lasts until the result is dropped.
-    pub(super) async fn turn(&self, name: &Name) -> Option<OwnedSemaphorePermit> {
+    /// Waits for a permit, which lasts until the result is dropped.
+    pub(super) async fn permit(&self, name: &Name) -> Option<OwnedSemaphorePermit> {
         self.semaphore(name).acquire_owned().await.ok()
     }
 
@@ -45,12 +45,12 @@ mod tests {
     #[test]
     fn each_name_has_four_turns_and_unused_names_are_forgotten() {
         let throttle = Throttle::default();
-        let turn = |name: &str| throttle.turn(&Name::new(name).unwrap()).now_or_never();
-        let turns = [0; 4].map(|_| turn("a").unwrap());
-        assert!((0..1_000).all(|number| turn(&number.to_string()).is_some()));
+        let permit = |name: &str| throttle.permit(&Name::new(name).unwrap()).now_or_never();
+        let permits = [0; 4].map(|_| permit("a").unwrap());
+        assert!((0..1_000).all(|number| permit(&number.to_string()).is_some()));
         assert!(throttle.0.lock().unwrap().len() < 10);
-        assert!(turn("a").is_none());
-        drop(turns);
-        assert!(turn("a").is_some());
+        assert!(permit("a").is_none());
+        drop(permits);
+        assert!(permit("a").is_some());
     }
 }

@@ -15,11 +15,11 @@ use crate::runtime::clock::Instant;
 pub(super) const READ_INTERVAL: Duration = Duration::from_millis(500);
 /// The time between two reads at the end of a long queue, or after a failure.
 const MAX_READ_INTERVAL: Duration = Duration::from_secs(1);
-/// The limits of the time between two reads without events, for each turn that a waiter is away.
-const MIN_INTERVAL_PER_TURN: Duration = Duration::from_millis(5);
-const MAX_INTERVAL_PER_TURN: Duration = Duration::from_millis(100);
-/// A client asks for events within this many turns, because each write wakes all such clients.
-const MAX_TURNS_WITH_EVENTS: u32 = 12;
+/// The limits of the time between two reads without events, for each handover that a waiter is away.
+const MIN_INTERVAL_PER_HANDOVER: Duration = Duration::from_millis(5);
+const MAX_INTERVAL_PER_HANDOVER: Duration = Duration::from_millis(100);
+/// A client asks for events within this many handovers, because each write wakes all such clients.
+const MAX_HANDOVERS_WITH_EVENTS: u32 = 12;
 /// The first waiter's head start after an expiry. Each other client adds up to the same at random.
 const HEAD_START: Duration = Duration::from_millis(100);
 
@@ -57,7 +57,7 @@ pub(super) struct WaiterTable {
 
 struct WatchedLock {
     owners: HashSet<OwnerId>,
-    /// The waiters' largest holder limit. That many waiters may be admitted in one turn.
+    /// The waiters' largest holder limit. That many waiters may be admitted in one handover.
     limit: u32,
     ahead: u32,
     /// The last time at which `ahead` changed.
@@ -136,12 +136,12 @@ impl WaiterTable {
 }
 
 impl WatchedLock {
-    fn turns(&self) -> u32 {
+    fn handovers(&self) -> u32 {
         self.ahead / self.limit + 1
     }
 
     fn wants_events(&self) -> bool {
-        self.turns() <= MAX_TURNS_WITH_EVENTS
+        self.handovers() <= MAX_HANDOVERS_WITH_EVENTS
     }
 
     fn time_until_poll(&self, position: Position) -> Duration {
@@ -150,8 +150,8 @@ impl WatchedLock {
     }
 
     fn schedule_read(&mut self, position: Position, has_stream: bool, now: Instant) {
-        let turns_passed = self.ahead.saturating_sub(position.ahead) / self.limit;
-        let time_per_turn = self.moved_at.until(now) / turns_passed.max(1);
+        let handovers_passed = self.ahead.saturating_sub(position.ahead) / self.limit;
+        let time_per_handover = self.moved_at.until(now) / handovers_passed.max(1);
         if std::mem::replace(&mut self.ahead, position.ahead) != position.ahead {
             self.moved_at = now;
         }
@@ -159,9 +159,9 @@ impl WatchedLock {
             READ_INTERVAL
         } else {
             // Read again after half of the expected wait, so that a slow server gets fewer reads.
-            let longest = READ_INTERVAL.min(MAX_INTERVAL_PER_TURN * self.turns());
-            let shortest = MAX_READ_INTERVAL.min(MIN_INTERVAL_PER_TURN * self.turns());
-            (time_per_turn * self.turns() / 2).min(longest).max(shortest)
+            let longest = READ_INTERVAL.min(MAX_INTERVAL_PER_HANDOVER * self.handovers());
+            let shortest = MAX_READ_INTERVAL.min(MIN_INTERVAL_PER_HANDOVER * self.handovers());
+            (time_per_handover * self.handovers() / 2).min(longest).max(shortest)
         };
         let until_poll = match self.time_until_poll(position) {
             // Leave the woken waiter time for its poll.

@@ -39,8 +39,7 @@ impl Crowd {
                 is_sent = false;
                 number
             };
-            let call =
-                Call { number, limit, burst: 64, is_try, cohort_key: None, started, deadline };
+            let call = Call { number, limit, burst: 64, is_try, turn_key: None, started, deadline };
             self.queue.join(call, data, started);
             is_sent
         };
@@ -55,30 +54,30 @@ impl Crowd {
         self.join(count, limit, true, Instant::NEVER)
     }
 
-    fn reach(&mut self, number: CallNumber, stage: Stage) -> Turns<u64> {
+    fn reach(&mut self, number: CallNumber, stage: Stage) -> ReadyCalls<u64> {
         self.queue.update(number, stage, at(self.now + 2_000));
         self.queue.advance(at(self.now))
     }
 
-    fn end(&mut self, number: CallNumber, ending: Ending) -> Turns<u64> {
-        let mut turns = self.queue.leave(number, ending, at(self.now));
-        turns.append(&mut self.queue.advance(at(self.now)));
-        turns
+    fn end(&mut self, number: CallNumber, ending: Ending) -> ReadyCalls<u64> {
+        let mut ready = self.queue.leave(number, ending, at(self.now));
+        ready.append(&mut self.queue.advance(at(self.now)));
+        ready
     }
 
-    fn heartbeat(&mut self, number: CallNumber, now: u64) -> Turns<u64> {
+    fn heartbeat(&mut self, number: CallNumber, now: u64) -> ReadyCalls<u64> {
         self.now = now;
         self.queue.heartbeat(number, at(now));
         self.queue.advance(at(now))
     }
 }
 
-fn sent(numbers: impl IntoIterator<Item = u64>) -> Turns<u64> {
-    numbers.into_iter().map(|number| (number, Turn::Send)).collect()
+fn sent(numbers: impl IntoIterator<Item = u64>) -> ReadyCalls<u64> {
+    numbers.into_iter().map(|number| (number, NextStep::Send)).collect()
 }
 
-fn busy(numbers: impl IntoIterator<Item = u64>) -> Turns<u64> {
-    numbers.into_iter().map(|number| (number, Turn::Busy)).collect()
+fn busy(numbers: impl IntoIterator<Item = u64>) -> ReadyCalls<u64> {
+    numbers.into_iter().map(|number| (number, NextStep::Busy)).collect()
 }
 
 #[test]
@@ -176,7 +175,7 @@ fn one_reply_answers_the_tries_that_began_before_its_request() {
     assert_eq!(crowd.try_once(3, 1), [0]);
     assert_eq!(crowd.end(0, Ending::Busy), sent([1]), "the lock may have become free since");
     crowd.try_once(1, 1);
-    assert_eq!(crowd.end(1, Ending::Busy), [(2, Turn::Busy), (3, Turn::Send)]);
+    assert_eq!(crowd.end(1, Ending::Busy), [(2, NextStep::Busy), (3, NextStep::Send)]);
     crowd.try_once(2, NO_LIMIT);
     assert_eq!(crowd.end(3, Ending::Granted), busy([4, 5]));
 }
@@ -195,10 +194,10 @@ fn a_try_with_a_higher_limit_gets_its_own_reply() {
 #[test]
 fn g5_a_try_never_overtakes_a_local_waiter() {
     for (waiters, stage, try_limit, expected) in [
-        (1, Stage::Unanswered, NO_LIMIT, Turn::Busy),
-        (NO_LIMIT, Stage::Unanswered, 1, Turn::Busy),
-        (NO_LIMIT, Stage::Queued, NO_LIMIT, Turn::Busy),
-        (NO_LIMIT, Stage::Unanswered, NO_LIMIT, Turn::Send),
+        (1, Stage::Unanswered, NO_LIMIT, NextStep::Busy),
+        (NO_LIMIT, Stage::Unanswered, 1, NextStep::Busy),
+        (NO_LIMIT, Stage::Queued, NO_LIMIT, NextStep::Busy),
+        (NO_LIMIT, Stage::Unanswered, NO_LIMIT, NextStep::Send),
     ] {
         let mut crowd = Crowd::new();
         crowd.wait(100, waiters);
@@ -228,7 +227,7 @@ fn g4_any_number_of_silent_waiters_cost_13_s_together() {
     let mut crowd = Crowd::with_full_window();
     crowd.wait(5_001, 1);
     let last = crowd.next_number - 1;
-    let is_sent = |now: &u64| crowd.heartbeat(last, *now).contains(&(last, Turn::Send));
+    let is_sent = |now: &u64| crowd.heartbeat(last, *now).contains(&(last, NextStep::Send));
     assert_eq!((0..20_000).step_by(3_000).find(is_sent), Some(9_000));
 }
 
@@ -247,8 +246,8 @@ fn g4_a_call_whose_reply_is_never_read_delays_the_next_one_briefly() {
 fn g5_a_pause_of_the_process_keeps_the_order_and_sends_no_crowd() {
     let mut crowd = Crowd::with_full_window();
     crowd.wait(1_000, 1);
-    let turns = (2..1_002).rev().flat_map(|number| crowd.heartbeat(number, 60_000));
-    assert_eq!(Vec::from_iter(turns), sent([2]));
+    let ready = (2..1_002).rev().flat_map(|number| crowd.heartbeat(number, 60_000));
+    assert_eq!(Vec::from_iter(ready), sent([2]));
 }
 
 #[test]

@@ -1,13 +1,13 @@
 //! The rules of a turn: several callers of one client use one grant, one after another.
 //!
-//! These callers are a *cohort* (Dice, Marathe and Shavit, "Lock Cohorting", 2012). The backend sees
-//! a single lease. A release offers the grant to the next local waiter, which then claims it.
+//! The backend sees a single lease. A release offers the grant to the next local waiter, which then
+//! claims it. The idea is from Dice, Marathe and Shavit, "Lock Cohorting", 2012.
 //!
 //! - **Exclusion.** Only the holder can free the grant, and only one waiter has the offer.
 //! - **Tokens.** Each caller takes the next token of the grant's [block](Token::BLOCK).
-//! - **The ttl.** A successor keeps the grant's deadline. A cohort ends within the first tenth of
+//! - **The ttl.** A successor keeps the grant's deadline. A turn ends within the first tenth of
 //!   the grant, so before its first renewal.
-//! - **No starvation.** A cohort also ends with its last token, or after [`MAX_TIME`]. Its holder
+//! - **No starvation.** A turn also ends with its last token, or after [`MAX_TIME`]. Its holder
 //!   then releases on the backend. An offer that is still unclaimed returns there at once.
 //! - **Losses.** The backend still confirms each release; see `leases/confirmations.rs`.
 
@@ -22,24 +22,24 @@ use crate::token::Token;
 /// The longest time from the arrival of a grant to its last handover.
 const MAX_TIME: Duration = Duration::from_millis(100);
 
-/// The options that the backend stores with a grant. They are equal for all callers of a cohort.
+/// The options that the backend stores with a grant. They are equal for all callers of a turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct CohortKey {
+pub(crate) struct TurnKey {
     ttl: Duration,
     metadata_hash: u64,
 }
 
-impl CohortKey {
+impl TurnKey {
     pub(crate) fn new(ttl: Duration, metadata: Option<&str>) -> Self {
         let metadata_hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(metadata);
-        CohortKey { ttl, metadata_hash }
+        TurnKey { ttl, metadata_hash }
     }
 }
 
 /// The use of one grant.
 #[derive(Debug)]
-pub(crate) struct Cohort {
-    pub(super) key: CohortKey,
+pub(crate) struct Turn {
+    pub(super) key: TurnKey,
     state: State,
     first_token: Token,
     handovers: u64,
@@ -55,10 +55,10 @@ enum State {
     Ended,
 }
 
-impl Cohort {
-    pub(crate) fn new(key: CohortKey, holder: CallNumber, grant: Grant, now: Instant) -> Self {
+impl Turn {
+    pub(crate) fn new(key: TurnKey, holder: CallNumber, grant: Grant, now: Instant) -> Self {
         let first_tenth = grant.sent.plus(grant.sent.until(grant.deadline) / 10);
-        Cohort {
+        Turn {
             key,
             state: State::HeldBy(holder),
             first_token: grant.token,
@@ -90,7 +90,7 @@ impl Cohort {
         may_pass
     }
 
-    /// Offers the free grant to a waiter. Without a waiter, the cohort ends.
+    /// Offers the free grant to a waiter. Without a waiter, the turn ends.
     pub(super) fn offer(&mut self, waiter: Option<CallNumber>) {
         self.state = waiter.map_or(State::Ended, State::OfferedTo);
     }
@@ -114,7 +114,7 @@ impl Cohort {
         }
     }
 
-    /// Returns the cohort's end, but only once.
+    /// Returns the turn's end, but only once.
     pub(super) fn take_alarm(&mut self) -> Option<Instant> {
         (!std::mem::replace(&mut self.has_alarm, true)).then_some(self.end)
     }

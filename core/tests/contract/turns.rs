@@ -1,6 +1,6 @@
 //! Turns: handovers within a client keep all promises except the order between clients.
 //!
-//! A cohort ends after 100 ms, which a busy machine can miss. So these tests hold with and without
+//! A turn ends after 100 ms, which a busy machine can miss. So these tests hold with and without
 //! a handover, or repeat until one happens. The simulator checks the exact times.
 
 use std::collections::BTreeSet;
@@ -35,7 +35,7 @@ on_servers!(
     g5_a_lone_caller_waits_for_two_turns_of_a_crowd_at_most,
     g4_a_successor_that_is_never_polled_blocks_no_other,
     g2_a_successor_is_renewed_until_its_own_max_hold_slow,
-    g12_a_successor_travels_and_its_cohort_waits,
+    g12_a_successor_travels_and_the_other_callers_wait,
 );
 
 fn unfair(client: &Client) -> Lock {
@@ -295,7 +295,7 @@ async fn g2_a_successor_is_renewed_until_its_own_max_hold_slow(fixture: Fixture)
     assert!(start.elapsed() >= ms(6_000));
 }
 
-async fn g12_a_successor_travels_and_its_cohort_waits(fixture: Fixture) {
+async fn g12_a_successor_travels_and_the_other_callers_wait(fixture: Fixture) {
     let (client, worker) = (fixture.client().await, fixture.client().await);
     let (_first, second) = hand_over(&unfair(&client)).await;
     let mut third = waiter(&unfair(&client));

@@ -1,4 +1,4 @@
-//! Scenarios for turns. Random calls rarely fill a cohort, or meet its limits exactly.
+//! Scenarios for turns. Random calls rarely fill one, or meet its limits exactly.
 
 use std::cell::RefCell;
 use std::pin::pin;
@@ -20,14 +20,14 @@ pub(crate) const MAX_TIME: Duration = Duration::from_millis(101);
 /// The most callers of one turn, each of which takes the next token.
 pub(crate) const MAX_CALLERS: u64 = 16;
 
-struct Turn {
+struct Holder {
     owner: String,
     token: u64,
     began: Time,
     is_over: bool,
 }
 
-type Turns = Rc<RefCell<Vec<Turn>>>;
+type Holders = Rc<RefCell<Vec<Holder>>>;
 
 /// Runs all scenarios on healthy servers.
 pub(crate) async fn run(world: &Rc<World>) {
@@ -48,62 +48,59 @@ fn options(world: &World) -> LockOptions {
 /// A crowd uses few grants, and a lone caller waits for two of them at most.
 async fn hot_name(world: &Rc<World>) {
     trace!(world, "SCENARIO a hot name");
-    let (turns, prompt) = (Turns::default(), world.plan.prompt());
-    let (shared, all) = (world.clone(), turns.clone());
+    let (holders, prompt) = (Holders::default(), world.plan.prompt());
+    let (shared, all) = (world.clone(), holders.clone());
     let work = Duration::from_millis(pick(&[0, 5, 50]));
     let crowd = start(world, options(world), async move |lock| {
-        take_turn(&lock, &all, work).await;
+        hold(&lock, &all, work).await;
         if chance(0.5) {
             // Now only the blocks keep the tokens of two grants apart.
             faults::step_clocks(&shared, None, -60_000_000);
         }
-        join_all((0..100).map(|_| take_turn(&lock, &all, work))).await;
+        join_all((0..100).map(|_| hold(&lock, &all, work))).await;
     });
-    let (all, has_order) = (turns.clone(), world.plan.topology != Topology::Quorum);
+    let (all, has_order) = (holders.clone(), world.plan.topology != Topology::Quorum);
     let round_trip = world.plan.round_trip;
     let lone = start(world, options(world).fair(chance(0.5)), async move |lock| {
         // The first wait also opens the subscription.
         sleep(up_to(prompt)).await;
-        take_turn(&lock, &all, work).await;
+        hold(&lock, &all, work).await;
         for _ in 0..3 {
             let queued = now() + round_trip * 4;
-            let token = take_turn(&lock, &all, work).await;
+            let token = hold(&lock, &all, work).await;
             let all = all.borrow();
-            let ahead = all.iter().filter(|turn| queued < turn.began && turn.token < token);
+            let ahead = all.iter().filter(|it| queued < it.began && it.token < token);
             let grants = Vec::from_iter(ahead).chunk_by(|a, b| a.owner == b.owner).count();
             assert!(grants <= 2 || !has_order, "order: a lone caller waited for {grants} grants");
         }
     });
     crowd.await;
     lone.await;
-    let turns = turns.borrow();
-    let cohorts = Vec::from_iter(turns.chunk_by(|a, b| a.owner == b.owner));
-    assert!(cohorts.len() < turns.len() / 2, "cohort: the crowd needed {} grants", cohorts.len());
-    for cohort in cohorts {
-        let (size, time) = (cohort.len(), cohort[cohort.len() - 1].began - cohort[0].began);
-        assert!(
-            size as u64 <= MAX_CALLERS && time <= MAX_TIME,
-            "cohort: {size} callers in {time:?}"
-        );
+    let holders = holders.borrow();
+    let turns = Vec::from_iter(holders.chunk_by(|a, b| a.owner == b.owner));
+    assert!(turns.len() < holders.len() / 2, "turn: the crowd needed {} grants", turns.len());
+    for turn in turns {
+        let (size, time) = (turn.len(), turn[turn.len() - 1].began - turn[0].began);
+        assert!(size as u64 <= MAX_CALLERS && time <= MAX_TIME, "turn: {size} callers in {time:?}");
     }
 }
 
 /// Holds the lock for up to `work`, and returns the token.
-async fn take_turn(lock: &Lock, turns: &Turns, work: Duration) -> u64 {
+async fn hold(lock: &Lock, holders: &Holders, work: Duration) -> u64 {
     let lease = lock.acquire().await.expect("all servers are up");
-    let (token, index) = (lease.token().get(), turns.borrow().len());
-    if let Some(last) = turns.borrow().last() {
+    let (token, index) = (lease.token().get(), holders.borrow().len());
+    if let Some(last) = holders.borrow().last() {
         assert!(last.is_over, "exclusion: {token} began during {}", last.token);
         assert!(last.token < token, "tokens: {token} after {}", last.token);
     }
-    turns.borrow_mut().push(Turn { owner: lease.owner(), token, began: now(), is_over: false });
+    holders.borrow_mut().push(Holder { owner: lease.owner(), token, began: now(), is_over: false });
     sleep(up_to(work)).await;
-    turns.borrow_mut()[index].is_over = true;
+    holders.borrow_mut()[index].is_over = true;
     lease.release().await.expect("false loss");
     token
 }
 
-/// A successor whose program never polls it keeps the lock only until the cohort's end.
+/// A successor whose program never polls it keeps the lock only until the turn's end.
 async fn silent_successor(world: &Rc<World>) {
     trace!(world, "SCENARIO a silent successor");
     let shared = world.clone();
@@ -163,7 +160,7 @@ async fn undone_grant(world: &Rc<World>) {
     trace!(world, "SCENARIO an undone grant");
     let (shared, primary) = (world.clone(), world.servers().primary);
     let holder = start(world, options(world).fair(chance(0.5)), async move |lock| {
-        take_turn(&lock, &Turns::default(), Duration::ZERO).await;
+        hold(&lock, &Holders::default(), Duration::ZERO).await;
         let older_data = shared.servers().nodes[primary].redis.data.clone();
         let lease = lock.acquire().await.expect("the lock is free");
         shared.servers().nodes[primary].redis.data = older_data;
@@ -243,7 +240,7 @@ async fn successor_in_an_outage(world: &Rc<World>) {
         let first = lock.acquire().await.expect("the lock is free");
         first.renew_for(ttl * 2).await.expect("all servers are up");
         let second = succeed(&lock, first, Duration::ZERO).await;
-        assert!(second.remaining() <= ttl, "cohort: a successor got a longer ttl");
+        assert!(second.remaining() <= ttl, "turn: a successor got a longer ttl");
         let lease = succeed(&lock, second, up_to(MAX_TIME)).await;
         let left = lease.remaining();
         assert!(left >= ttl.mul_f64(0.88), "short lease: a successor has {left:?} of {ttl:?}");
