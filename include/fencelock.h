@@ -557,9 +557,12 @@ void fencelock_lock_options_set_limit(fencelock_lock_options *options, uint32_t 
 void fencelock_lock_options_set_shared(fencelock_lock_options *options, bool shared);
 
 /**
- * Sets whether waiters get the lock in FIFO order across clients. By default, clients take turns,
- * which is faster under contention: a release passes the lock to this client's next waiter, for up
- * to 16 callers or 100 ms, so no waiter starves.
+ * Sets whether the lock returns to the server's queue after each caller.
+ *
+ * If all callers of an exclusive lock are fair, a client's next caller waits for the holder and at
+ * most two more callers of each other client, which isn't FIFO across clients. By default, clients
+ * take turns, which is faster under contention: a release passes the lock to this client's next
+ * waiter, for up to 16 callers or 100 ms, so no waiter starves.
  *
  * @param fair Default false. Readers, semaphores, and locks with min_hold or without renewals are
  * always fair, as are all locks on file: and memory:.
@@ -834,6 +837,7 @@ bool fencelock_lease_is_lost(const fencelock_lease *lease);
 
 /**
  * Fails if you don't hold the lock now. Call this function between two steps of the work. No I/O.
+ * If the server forgets the lock, this check passes until the next renewal.
  *
  * @param lease The lease.
  * @param[out] err See fencelock_error.
@@ -843,8 +847,8 @@ bool fencelock_lease_is_lost(const fencelock_lease *lease);
 fencelock_code fencelock_lease_check(const fencelock_lease *lease, fencelock_error **err);
 
 /**
- * Extends the lease to a full ttl from now, but never beyond max_hold. You need this function only
- * if the lock does not renew itself.
+ * Extends the lease to a full ttl from now, but never beyond max_hold. Unlike
+ * fencelock_lease_check(), this function asks the server, so call it before an irreversible step.
  *
  * @param lease The lease.
  * @param[out] err See fencelock_error.

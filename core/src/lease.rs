@@ -53,7 +53,7 @@ impl Lease {
     ///
     /// For a lease over several names, it is the token of the first one; see
     /// [`tokens`](Lease::tokens).
-    #[allow(clippy::misnamed_getters)] // the field `token` belongs to the whole cohort
+    #[allow(clippy::misnamed_getters)] // the field `token` belongs to the whole turn
     pub fn token(&self) -> Token {
         self.0.leases.first().fencing_token
     }
@@ -113,6 +113,9 @@ impl Lease {
 
     /// Checks that you still hold the lock, without any I/O. Call it between steps of your work.
     ///
+    /// If the server forgets the lock, this check passes until the next renewal. Before an
+    /// irreversible step, call [`renew`](Self::renew) instead.
+    ///
     /// # Errors
     ///
     /// Returns `Lost` if the lease was lost, released or detached, and `Forked` in a forked child.
@@ -152,7 +155,8 @@ impl Lease {
 
     /// Extends the lease to a full ttl from now, but never beyond `max_hold`.
     ///
-    /// You need this call only with [`renew(false)`](crate::LockOptions::renew).
+    /// Unlike [`check`](Self::check), this call asks the server, so use it before an irreversible
+    /// step. With [`renew(false)`](crate::LockOptions::renew), it also keeps the lease alive.
     ///
     /// Cancel-safe: after a cancelled call, the lease may still be extended.
     ///

@@ -37,7 +37,7 @@ const MAX_LIMIT: u32 = 1_000_000;
 /// | `min_hold` | none | up to 24 h; not with ZooKeeper |
 /// | `limit` | 1 | 1 to 1,000,000 |
 /// | `shared` | no | can't be combined with `limit` |
-/// | `fair` | `false`: clients take turns | with `true`, waiters are served in FIFO order |
+/// | `fair` | `false`: clients take turns | with `true`, clients alternate after each caller |
 /// | `metadata` | host, pid, language | up to 256 bytes without control characters |
 /// | `group` | the name up to its first `/` | same limits as `metadata` |
 #[derive(Clone, Debug)]
@@ -151,7 +151,11 @@ impl LockOptions {
         self
     }
 
-    /// Sets whether waiters get the lock in FIFO order across clients. Default `false`.
+    /// Sets whether the lock returns to the server's queue after each caller. Default `false`.
+    ///
+    /// If all callers of an exclusive lock are fair, a client's next caller waits for the holder and
+    /// at most two more callers of each other client. That isn't FIFO across clients; see
+    /// [G5](crate::contract#g5-order).
     ///
     /// By default, clients take turns, which is much faster under contention: a release passes the
     /// lock straight to this client's next waiter, for up to 16 callers or 100 ms, so no waiter

@@ -130,6 +130,7 @@ pub extern "C" fn fencelock_lease_is_lost(lease: *const fencelock_lease) -> bool
 }
 
 /// Fails if you don't hold the lock now. Call this function between two steps of the work. No I/O.
+/// If the server forgets the lock, this check passes until the next renewal.
 ///
 /// @param lease The lease.
 /// @param[out] err See fencelock_error.
@@ -145,8 +146,8 @@ pub unsafe extern "C" fn fencelock_lease_check(
     call(err, || pointer::get(lease)?.lease.check())
 }
 
-/// Extends the lease to a full ttl from now, but never beyond max_hold. You need this function only
-/// if the lock does not renew itself.
+/// Extends the lease to a full ttl from now, but never beyond max_hold. Unlike
+/// fencelock_lease_check(), this function asks the server, so call it before an irreversible step.
 ///
 /// @param lease The lease.
 /// @param[out] err See fencelock_error.

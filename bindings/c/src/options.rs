@@ -454,9 +454,12 @@ pub extern "C" fn fencelock_lock_options_set_shared(
     set(options, |o: LockOptions| Ok(if shared { o.shared() } else { o }));
 }
 
-/// Sets whether waiters get the lock in FIFO order across clients. By default, clients take turns,
-/// which is faster under contention: a release passes the lock to this client's next waiter, for up
-/// to 16 callers or 100 ms, so no waiter starves.
+/// Sets whether the lock returns to the server's queue after each caller.
+///
+/// If all callers of an exclusive lock are fair, a client's next caller waits for the holder and at
+/// most two more callers of each other client, which isn't FIFO across clients. By default, clients
+/// take turns, which is faster under contention: a release passes the lock to this client's next
+/// waiter, for up to 16 callers or 100 ms, so no waiter starves.
 ///
 /// @param fair Default false. Readers, semaphores, and locks with min_hold or without renewals are
 /// always fair, as are all locks on file: and memory:.

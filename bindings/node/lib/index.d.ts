@@ -98,7 +98,9 @@ export interface LockOptions {
    */
   shared?: boolean
   /**
-   * If `true`, waiters get the lock in FIFO order across clients. By default, clients take turns,
+   * If `true`, the lock returns to the server's queue after each caller. If all callers of an
+   * exclusive lock are fair, a client's next caller waits for the holder and at most two more
+   * callers of each other client, which isn't FIFO across clients. By default, clients take turns,
    * which is faster under contention: a release passes the lock to this client's next waiter, for
    * up to 16 callers or 100 ms, so no waiter starves. Readers, semaphores, and locks with `minHold`
    * or without renewals are always fair, as are all locks on `file:` and `memory:`.
@@ -409,12 +411,15 @@ export class Lease implements AsyncDisposable, Disposable {
 
   /**
    * Throws LockLostError unless the lock is held. Use it between two steps of your work. No I/O.
+   * If the server forgets the lock, this check passes until the next renewal, so await `renew()`
+   * before an irreversible step.
    */
   check(): void
 
   /**
    * Extends the lease to `ttl` milliseconds from now, by default the lock's ttl. It never shortens
-   * the lease, nor extends it beyond `maxHold`. You need it only with `renew: false`.
+   * the lease, nor extends it beyond `maxHold`. Unlike `check()`, it asks the server, so await it
+   * before an irreversible step. With `renew: false`, it also keeps the lease alive.
    *
    * Rejects with LockLostError if the lock is no longer yours, and with InvalidArgumentError if
    * `ttl` is below 100 ms or above 24 h. After an outage of 30 s it rejects with UnavailableError,

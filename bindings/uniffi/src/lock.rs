@@ -35,7 +35,7 @@ pub struct LockOptions {
     /// The timeout of an acquire that has none of its own, in seconds; forever by default.
     #[uniffi(default = None)]
     pub timeout: Option<f64>,
-    /// True serves waiters in FIFO order across clients. By default, clients take turns.
+    /// True returns the lock to the server's queue after each caller. By default, clients take turns.
     #[uniffi(default = false)]
     pub fair: bool,
 }

@@ -158,8 +158,10 @@ class Client:
         - ``limit``: the number of leases that may exist at once. Default 1, an exclusive lock.
         - ``shared``: True makes a reader. Readers share the lock with each other, but not with an
           exclusive holder.
-        - ``fair``: True serves all waiters in FIFO order. By default (False), the callers of one
-          client take turns, for up to 16 callers or 100 ms, before the next client is served.
+        - ``fair``: True returns the lock to the server's queue after each caller. If all callers
+          of an exclusive lock are fair, a client's next caller waits for the holder and at most
+          two more of each other client, which isn't FIFO across clients. By default (False), a
+          client passes the lock among its own callers, for a turn of up to 16 callers or 100 ms.
         - ``metadata``: a short text that ``inspect`` shows. Default: host, process id, language.
         - ``group``: the lock's group in ``stats``. Default: the name up to its first ``/``.
 

@@ -150,6 +150,9 @@ class Lease(Transactional):
     def check(self) -> None:
         """Raises LockLost unless the lock is held. Use it between two steps of your work. No I/O.
 
+        If the server forgets the lock, this check passes until the next renewal, so call ``renew``
+        before an irreversible step.
+
         Raises Forked in a forked child.
         """
         if not self._native.held:
@@ -157,7 +160,10 @@ class Lease(Transactional):
         self._native.check()
 
     def renew(self, ttl: float | timedelta | None = None) -> None:
-        """Extends the lease to a full ttl from now. You need it only with ``renew=False``.
+        """Extends the lease to a full ttl from now.
+
+        Unlike ``check``, it asks the server, so call it before an irreversible step. With
+        ``renew=False``, it also keeps the lease alive.
 
         ``ttl`` is in seconds, and defaults to the lock's own. A renewal never shortens a lease.
 

@@ -140,14 +140,17 @@ public final class LockOptions {
     }
 
     /**
-     * Sets whether waiters get the lock in FIFO order across clients. By default, clients take
-     * turns, which is faster under contention: a release passes the lock to this client's next
-     * waiter, for up to 16 callers or 100 ms, so no waiter starves.
+     * Sets whether the lock returns to the server's queue after each caller.
+     *
+     * <p>If all callers of an exclusive lock are fair, a client's next caller waits for the holder
+     * and at most two more callers of each other client, which isn't FIFO across clients. By
+     * default, clients take turns, which is faster under contention: a release passes the lock to
+     * this client's next waiter, for up to 16 callers or 100 ms, so no waiter starves.
      *
      * <p>Readers, semaphores, and locks with {@link #minHold} or without renewals are always fair,
      * as are all locks on {@code file:} and {@code memory:}.
      *
-     * @param fair true for FIFO order; the default is false
+     * @param fair true to take no turns; the default is false
      * @return these options with this order
      */
     public LockOptions fair(boolean fair) {

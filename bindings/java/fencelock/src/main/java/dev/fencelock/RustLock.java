@@ -133,7 +133,8 @@ public final class RustLock implements AutoCloseable, TransactionRunner {
 
     /**
      * Throws an exception unless you hold the lock. Call it between two steps of your work; it
-     * costs no I/O.
+     * costs no I/O. If the server forgets the lock, this check passes until the next renewal, so
+     * call {@link #renew()} before an irreversible step.
      *
      * @throws LockLostException if the lock was lost or released
      */
@@ -142,8 +143,9 @@ public final class RustLock implements AutoCloseable, TransactionRunner {
     }
 
     /**
-     * Extends the lock to a full ttl from now. You only need this with {@link LockOptions#renew
-     * renew(false)}.
+     * Extends the lock to a full ttl from now. Unlike {@link #check}, this method asks the server,
+     * so call it before an irreversible step. With {@link LockOptions#renew renew(false)}, it also
+     * keeps the lock alive.
      *
      * @throws LockLostException if the lock was lost or released
      * @throws UnavailableException after an outage of 30 s; you then hold the lock until its

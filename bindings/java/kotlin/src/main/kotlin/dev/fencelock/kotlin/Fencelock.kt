@@ -41,7 +41,9 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
      *   first slash
      * @param timeout how long [Lock.acquire] and [Lock.withLock] wait, unless the call has its own
      *   timeout. 0 to 10 years; zero makes one attempt; null waits forever
-     * @param fair true serves waiters in FIFO order across clients. By default, clients take turns,
+     * @param fair true returns the lock to the server's queue after each caller. If all callers of
+     *   an exclusive lock are fair, a client's next caller waits for the holder and at most two more
+     *   of each other client, which isn't FIFO across clients. By default, clients take turns,
      *   which is faster under contention: a release passes the lock to this client's next waiter,
      *   for up to 16 callers or 100 ms, so no waiter starves. Readers, semaphores, and locks with
      *   `minHold` or without renewals are always fair, as are all locks on `file:` and `memory:`

@@ -65,7 +65,8 @@ public class Lease internal constructor(
 
     /**
      * Throws an exception unless you hold the lock. Call it between two steps of your work; it
-     * needs no I/O.
+     * needs no I/O. If the server forgets the lock, this check passes until the next renewal, so
+     * call [renew] before an irreversible step.
      *
      * @throws LockLostException if the lock was lost or released
      */
@@ -78,7 +79,8 @@ public class Lease internal constructor(
     public suspend fun lost(): Boolean = translateErrors { lease.ended() }
 
     /**
-     * Extends the lease to a full ttl from now. You only need this with `renew = false`.
+     * Extends the lease to a full ttl from now. Unlike [check], this function asks the server, so
+     * call it before an irreversible step. With `renew = false`, it also keeps the lease alive.
      *
      * @throws LockLostException if the lock was lost or released
      * @throws UnavailableException after an outage of 30 s; you then hold the lock until its

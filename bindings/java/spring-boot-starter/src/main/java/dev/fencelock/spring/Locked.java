@@ -133,12 +133,15 @@ public @interface Locked {
     boolean shared() default false;
 
     /**
-     * Sets whether callers get the lock in FIFO order across instances. By default, instances take
-     * turns, which is faster under contention: an instance passes the lock among its own waiting
-     * threads, for up to 16 callers or 100 ms. Locks with {@link #shared}, {@link #limit} or {@link
-     * #minHold} are always fair.
+     * Sets whether the lock returns to the server's queue after each caller.
      *
-     * @return true for FIFO order
+     * <p>If all callers of an exclusive lock are fair, an instance's next caller waits for the
+     * holder and at most two more callers of each other instance, which isn't FIFO across
+     * instances. By default, instances take turns, which is faster under contention: an instance
+     * passes the lock among its own waiting threads, for up to 16 callers or 100 ms. Locks with
+     * {@link #shared}, {@link #limit} or {@link #minHold} are always fair.
+     *
+     * @return true to take no turns
      */
     boolean fair() default false;
 
