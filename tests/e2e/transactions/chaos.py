@@ -4,7 +4,7 @@ usage: testkit run redis,postgresql,mariadb python tests/e2e/transactions/chaos.
 
 TABLE is "sales" or "hot-sales". Without it, both run.
 Fails unless every round sells out, and each safe way sells every unit exactly once. A run that
-passes rewrites the tables in results.md. The buyers' errors are in target/chaos/TABLE.log.
+passes rewrites PostgreSQL's tables in results.md. The buyers' errors are in target/chaos/TABLE.log.
 """
 
 import os
@@ -136,8 +136,8 @@ def main(name: str, minutes: str = "") -> None:
     end = time.monotonic() + 60 * float(minutes or default_minutes)
     with (folder / f"{name}.log").open("w") as log, ThreadPoolExecutor() as threads:
         shops = dict(threads.map(lambda kind: play(kind, rows, end, log), DATABASES))
-    report = "\n\n".join(details(database, sales) for database, sales in shops.items())
-    print(report)
+    reports = [details(database, sales) for database, sales in shops.items()]
+    print(*reports, sep="\n\n")
     total = {row: [one for sales in shops.values() for one in sales[row]] for row in rows}
     if broken := [
         row.title for row in rows if any(one.complaint(row.is_safe) for one in total[row])
@@ -145,7 +145,7 @@ def main(name: str, minutes: str = "") -> None:
         sys.exit(f"these ways failed the audit: {'; '.join(broken)}")
     if not any(one.is_oversold for row in rows if row.is_control for one in total[row]):
         sys.exit("even the plain lock never oversold, so the faults prove nothing; run for longer")
-    publish(name, report)
+    publish(name, reports[0])
 
 
 if __name__ == "__main__":
