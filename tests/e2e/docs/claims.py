@@ -58,6 +58,15 @@ CLAIMS = [
         "jobs.md",
         "Spring's *",
     ),
+    Claim("core/docs/deploy.md", ["python"], "tests/e2e/docs/test_python_events.py", "deploy.md"),
+    Claim(
+        "core/docs/testing.md",
+        ["python"],
+        "tests/e2e/docs/test_python_events.py",
+        "A client at module level",
+        "A client at module level",
+    ),
+    Claim("core/docs/deploy.md", ["js"], "bindings/node/tests/shutdown.test.mjs", "deploy.md"),
     Claim("core/README.md", ["rust"], "core/src/lib.rs", "README.md"),
     Claim("bindings/cli/README.md", ["sh"], "bindings/cli/tests/cli/readme.rs", "Usage", "Usage"),
     Claim(

@@ -1,6 +1,7 @@
 """The recipes for Celery in a real prefork worker. No job may succeed without its work."""
 
 import os
+import re
 import signal
 import sys
 from collections.abc import Callable
@@ -206,3 +207,44 @@ with patch.object(export, "delay", side_effect=SystemExit), pytest.raises(System
 assert request_export(1)
 """
     call(service, EXPORT, calls)
+
+
+@pytest.mark.parametrize("recipe", [SHIP, EXPORT], ids=lambda one: one.lock)
+def test_a_job_runs_again_if_redis_forgot_its_lock(service: Service, recipe: Recipe) -> None:
+    call(service, recipe, recipe.enqueue)
+    start_worker(service)
+    service.wait_for("begin")
+    service.rival.force_release(recipe.lock)
+    service.proceed()
+    wait_until(lambda: service.events("SUCCESS", "FAILURE"))
+    assert service.events(*STEPS) == ["begin", "end", "begin", "end", "SUCCESS"]
+
+
+def test_a_sale_is_retried_if_its_lock_was_lost_before_its_transaction(service: Service) -> None:
+    calls = """
+from unittest.mock import patch
+
+def lose_the_first_lease(*args, **options):
+    lock.stop()
+    lease = client.lock(*args, **options).acquire()
+    client.force_release(lease.name)
+    with pytest.raises(fencelock.LockLost):
+        lease.renew()
+    return lease
+
+Product.objects.bulk_create([Product(pk=1, stock=2)])
+lock = patch.object(client, "lock", lose_the_first_lease)
+lock.start()
+assert sell_later.apply([1, "a"]).get()
+assert Product.objects.get().stock == 1
+"""
+    service.proceed()
+    call(service, SELL, f"import pytest\n{calls}")
+
+
+@pytest.mark.parametrize("recipe", [SHIP, EXPORT], ids=lambda one: one.lock)
+def test_a_job_that_hangs_is_killed_before_its_lock_ends(service: Service, recipe: Recipe) -> None:
+    """The last task and the last lock of a recipe belong together."""
+    max_hold = re.findall(r"max_hold=(\d+)", recipe.code)[-1]
+    task = re.findall(r"@app\.task.*\n(?:@.*\n)*def (\w+)", recipe.code)[-1]
+    call(service, recipe, f"assert {task}.time_limit < {max_hold}")

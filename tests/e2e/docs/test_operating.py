@@ -92,7 +92,9 @@ EXIT = {"python": "sys.exit(143)", "js": "process.exit(143)"}
 @pytest.mark.parametrize("language", HOLD)
 def test_g13_the_handler_of_term_releases_after_the_work(language: str, is_cut_off: bool) -> None:
     url, name = programs.server("redis"), f"operating-{uuid.uuid4()}"
-    handler = pages.code("core/docs/deploy.md", language)
+    # deploy.md links to the leader's handler.
+    (line,) = re.findall(r".*SIGTERM.*", pages.code("core/docs/jobs.md", language))
+    handler = f"import signal\n{line}" if language == "python" else line
     handler = handler.replace(CLOSE, EXIT[language]) if is_cut_off else handler
     code = HOLD[language].replace("URL", repr(url)).replace("NAME", repr(name))
     # Node finds the package by its path in this repository.

@@ -1,0 +1,256 @@
+"""The recipes for Python when the server forgets a lock, TERM arrives or the app starts again."""
+
+import re
+import time
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Any
+
+import fencelock
+import pages
+import programs
+import pytest
+from redis import Redis
+from services import Service, wait_until, with_ttl
+
+pytestmark = pytest.mark.slow
+
+MIGRATE = "core/docs/migrate/README.md"
+CONNECT = 'import fencelock\nclient = fencelock.connect("redis://127.0.0.1/")'
+
+
+@pytest.fixture
+def server() -> Iterator[Redis]:
+    with Redis.from_url(programs.server("redis")) as server:
+        yield server
+
+
+def replacement(old: str) -> list[str]:
+    """Returns the code that the migration table offers in place of `old`."""
+    (row,) = re.findall(rf"^\|[^|]*{re.escape(old)}[^|]*\|(.*)", pages.text(MIGRATE), re.MULTILINE)
+    return re.findall(r"`([^`]+)`", row)
+
+
+def calls_of(old: str) -> str:
+    return "\n".join(code for code in replacement(old) if code.startswith("lease."))
+
+
+@pytest.mark.parametrize("old", ["`reacquire()`", "`owned()` before"])
+def test_the_replacement_of_a_check_raises_at_once_if_redis_forgot_the_lock(
+    service: Service, server: Redis, old: str
+) -> None:
+    lease = service.rival.lock("import", ttl=300).acquire()
+    exec(calls_of(old), {"lease": lease})
+    server.delete(f"{service.prefix}import")
+    with pytest.raises(fencelock.LockLost):
+        exec(calls_of(old), {"lease": lease})
+
+
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_the_replacement_of_a_guarded_release_never_raises(
+    service: Service, server: Redis, is_lost: bool
+) -> None:
+    lease = service.rival.lock("import", ttl=300).acquire()
+    if is_lost:
+        server.delete(f"{service.prefix}import")
+    for code in replacement("if lock.owned()") * 2:
+        exec(code, {"lease": lease, "fencelock": fencelock, "suppress": suppress})
+    assert service.state("import") == "free"
+
+
+def test_the_replacement_of_a_release_in_another_task_frees_the_lock(service: Service) -> None:
+    program = f"""
+import asyncio
+
+lease = None
+
+async def start():
+    global lease
+    lease = await client.lock("import").acquire_async()
+
+async def stop():
+    {calls_of("another task")}
+
+asyncio.run(start())
+asyncio.run(stop())
+assert client.inspect("import").state == "free"
+"""
+    service.write("page.py", CONNECT, program)
+    assert service.python("page.py").wait(programs.LIMIT) == 0
+
+
+def test_g1_the_replacement_of_a_lock_in_djangos_cache_shares_its_key(
+    service: Service, server: Redis
+) -> None:
+    """django-redis passes the result of Django's `make_key` to redis-py's lock."""
+    from django.core.cache.backends.base import BaseCache
+
+    cache = BaseCache({"KEY_PREFIX": service.prefix})
+    (new,) = re.findall(r"`(client\.lock\(cache.*?)`", pages.text(MIGRATE))
+    with (
+        fencelock.connect(server, prefix="") as client,
+        server.lock(cache.make_key("import"), timeout=300),
+    ):
+        assert eval(new, {"client": client, "cache": cache}).try_acquire() is None
+
+
+def test_work_that_renews_by_itself_has_no_limit_but_frees_the_lock_if_it_hangs(
+    service: Service,
+) -> None:
+    (option,) = (code for code in replacement("`reacquire()`") if code.startswith("renew="))
+    options: dict[str, Any] = eval(f"dict({option})")
+    lease = service.rival.lock("import", ttl=2, **options).acquire()
+    lease.renew(300)
+    time.sleep(2.1)
+    assert service.state("import") == "held"
+    lease.release()
+    hung = service.rival.lock("import", ttl=1, **options).acquire()
+    wait_until(lambda: service.state("import") == "free")
+    assert not hung.held
+
+
+def test_the_replacement_of_a_zookeeper_lock_has_no_expiry_either() -> None:
+    assert "max_hold" not in pages.code(MIGRATE, "python", "From a ZooKeeper lock")
+
+
+def start_long_work(service: Service) -> Any:
+    code = pages.code("bindings/python/README.md", "python", "Lost and forgotten locks")
+    code = code.replace("range(100)", "iter(is_unfinished, False)")
+    own = """
+import os, time
+from steps import report
+
+is_unfinished = lambda: not os.path.exists("proceed")
+update_product = lambda: (report("step"), time.sleep(0.01))
+"""
+    (service.folder / "backup.sh").write_text(
+        '#!/bin/sh\necho "backup $$" >>events\nexec sleep 600'
+    )
+    catch = "import sys\nsys.excepthook = lambda kind, *_: report(kind.__name__)"
+    service.write("page.py", CONNECT, own, catch, with_ttl(code, 6))
+    return service.python("page.py")
+
+
+@pytest.mark.parametrize(("name", "event"), [("products", "step"), ("backup", "backup")])
+def test_blocking_work_stops_if_redis_forgets_its_lock(
+    service: Service, server: Redis, name: str, event: str
+) -> None:
+    if name == "backup":
+        service.proceed()
+    program = start_long_work(service)
+    service.wait_for(event)
+    server.delete(service.prefix + name)
+    assert program.wait(programs.LIMIT) == 1
+    assert service.events("LockLost")
+
+
+WORKER = """
+import redis, signal
+from steps import report, work as send_parcel
+
+server = redis.Redis.from_url("redis://127.0.0.1/")
+
+def next_order(timeout):
+    report("idle")
+    return (server.blpop(QUEUE, timeout) or [None, b""])[1].decode()
+"""
+
+
+@pytest.mark.parametrize("state", ["idle", "fetching", "waiting", "working"])
+def test_g13_after_term_a_queue_worker_ends_and_loses_no_job(
+    service: Service, server: Redis, state: str
+) -> None:
+    queue = f"{service.prefix}orders"
+    code = pages.code("core/docs/deploy.md", "python")
+    service.write("page.py", CONNECT, f"QUEUE = {queue!r}", WORKER, code)
+    worker = service.python("page.py")
+    service.wait_for("idle")
+    if state == "waiting":
+        with service.rival.lock("order/1"):
+            server.rpush(queue, 1)
+            wait_until(lambda: service.rival.inspect("order/1").queue)
+            worker.terminate()
+    elif state == "working":
+        server.rpush(queue, 1)
+        service.wait_for("begin")
+        worker.terminate()
+        assert service.state("order/1") == "held"
+    else:
+        worker.terminate()
+        if state == "fetching":
+            server.rpush(queue, 1)
+    service.proceed()
+    assert worker.wait(programs.LIMIT) == 0
+    assert len(service.events("end")) + server.delete(queue) == (state != "idle")
+    assert service.state("order/1") == "free"
+
+
+def test_g13_a_leader_in_a_thread_ends_its_work_and_releases_at_exit(service: Service) -> None:
+    jobs = "core/docs/jobs.md"
+    loop = pages.code(jobs, "python", "Leader election").partition("signal.signal")[0]
+    arguments = "".join(re.findall(r"`campaign` in a thread with `(.*?)`", pages.text(jobs)))
+    program = f"""
+import atexit, sys, threading
+from steps import report, work as take_one_unit
+
+signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
+thread = threading.Thread(target=campaign, {arguments})
+atexit.register(lambda: (client.close(), report("closed"), thread.join()))
+thread.start()
+while True:
+    time.sleep(0.01)
+"""
+    service.write("page.py", with_ttl(loop, 300), program)
+    leader = service.python("page.py")
+    service.wait_for("begin")
+    leader.terminate()
+    service.wait_for("closed")
+    leader.terminate()  # gunicorn repeats the signal
+    assert service.state("shop/leader") == "held"
+    service.proceed()
+    leader.wait(programs.LIMIT)
+    assert service.state("shop/leader") == "free"
+
+
+def test_the_fastapi_recipe_works_after_its_lifespan_has_ended(service: Service) -> None:
+    page = "core/docs/frameworks.md"
+    lifespan = pages.code(page, "python", "Shutdown and background tasks")
+    code = pages.code(page, "python", "FastAPI").replace("app = FastAPI()\n", lifespan)
+    calls = """
+from fastapi.testclient import TestClient
+
+async def delete_old_carts(): ...
+
+offer_one_unit(1)
+for status in 201, 409, 409:
+    with TestClient(app) as browser:
+        assert browser.post("/products/1/orders").status_code == status
+"""
+    service.write("page.py", "from fastapi_service import *", code, calls)
+    assert service.python("page.py").wait(programs.LIMIT) == 0
+
+
+TESTS = """
+import locks, pytest
+
+@locks.client.lock("nightly", min_hold=600).skip_if_locked
+def nightly():
+    return "ran"
+
+@pytest.mark.parametrize("attempt", range(2))
+def test_each_test_begins_with_free_locks(attempt):
+    assert [nightly(), nightly()] == ["ran", None]
+    assert locks.client.lock("never released").try_acquire()
+"""
+
+
+def test_a_client_at_module_level_needs_no_server_in_tests(service: Service) -> None:
+    locks, conftest = (
+        block.code
+        for block in pages.blocks("core/docs/testing.md")
+        if block.heading == "A client at module level"
+    )
+    (service.folder / "locks.py").write_text(locks.replace("127.0.0.1", "server.invalid"))
+    (service.folder / "conftest.py").write_text(conftest)
+    (service.folder / "test_service.py").write_text(TESTS)
+    programs.run(service.folder, programs.INTERPRETER, "-m", "pytest", FENCELOCK_URL="memory:")
