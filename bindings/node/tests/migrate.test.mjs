@@ -8,9 +8,19 @@ import { readFileSync } from 'node:fs'
 import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { Redis } from 'ioredis'
-import { Semaphore } from 'redis-semaphore'
-import { ConflictError, connect } from '../index.mjs'
-import { directory, ownRedis, Program, SLOW, serverUrl, test, uniqueName } from './support.mjs'
+import { Mutex, Semaphore } from 'redis-semaphore'
+import Redlock from 'redlock'
+import { ConflictError, connect, LockLostError } from '../index.mjs'
+import {
+  directory,
+  ownRedis,
+  Program,
+  pause,
+  SLOW,
+  serverUrl,
+  test,
+  uniqueName,
+} from './support.mjs'
 
 const PAGE = readFileSync(new URL('../../../core/docs/migrate/README.md', import.meta.url), 'utf8')
 const ROUNDS = 25
@@ -74,8 +84,9 @@ async function lost(t, replaced, old, page = NEW) {
   const file = join(directory(t), 'counter')
   await writeFile(file, '0')
   const own = { ...replaced, 'product/123': randomUUID() }
-  const releases = [old, `${page}\nconst productLocked = (work) => lock.using(work)\n`].map(
-    (code) => Object.entries(own).reduce((text, [from, to]) => text.replaceAll(from, to), code),
+  const patient = 'const productLocked = (work) => lock.using(work, { timeout: 60_000 })'
+  const releases = [old, `${page}\n${patient}\n`].map((code) =>
+    Object.entries(own).reduce((text, [from, to]) => text.replaceAll(from, to), code),
   )
   const programs = [...releases, ...releases].map(
     (release) => new Program(t, release + COUNT, file, `${ROUNDS}`),
@@ -94,9 +105,9 @@ test('g1 redlock on one server shares its key', { skip: SLOW, timeout: 60_000 },
 })
 
 test('g1 redis-semaphore shares its key', { skip: SLOW, timeout: 60_000 }, async (t) => {
-  assert.match(PAGE, /Use the prefix `mutex:locks:`/)
-  const page = NEW.replace("'locks:'", "'mutex:locks:'")
-  assert.equal(await lost(t, sharedServer(), SEMAPHORE, page), 0)
+  const [, prefix] = /`(\S*mutex:locks:)`/.exec(PAGE)
+  const old = SEMAPHORE.replace(":6379')", ":6379', { keyPrefix: 'app:' })")
+  assert.equal(await lost(t, sharedServer(), old, NEW.replace('locks:', prefix)), 0)
 })
 
 test('g1 redlock on several servers shares its key', { skip: SLOW, timeout: 60_000 }, async (t) => {
@@ -131,4 +142,76 @@ test('a semaphore of redis-semaphore is a conflict', { skip: SLOW }, async (t) =
   await semaphore.acquire()
   await assert.rejects(client.lock(name).tryAcquire(), ConflictError)
   await semaphore.release()
+})
+
+/** Returns the first code that the page's table offers for an old call. */
+function replacement(old) {
+  const rows = PAGE.split('| redlock, redis-semaphore |')[1].split('\n\n')[0].split('\n')
+  const [, , cell] = rows.map((row) => row.split('|')).find(([, left]) => left.includes(old))
+  return /`(.*?)`/.exec(cell)?.[1] ?? ''
+}
+
+/** Runs code of the table with these variables. */
+function run(code, variables) {
+  const AsyncFunction = (async () => {}).constructor
+  return new AsyncFunction(...Object.keys(variables), `return ${code}`)(...Object.values(variables))
+}
+
+/** Connects ioredis and fencelock to the same server. A lock's name is its key. */
+async function connectBoth(t) {
+  const redis = new Redis(serverUrl('redis'))
+  const client = await connect(serverUrl('redis'), { prefix: '' })
+  t.after(() => Promise.all([redis.quit(), client.close({ force: true })]))
+  return { redis, client, name: uniqueName() }
+}
+
+test('g2 the replacement of extend finds a loss too', { skip: SLOW }, async (t) => {
+  const { redis, client, name } = await connectBoth(t)
+  const held = await new Redlock([redis], { retryCount: 0 }).lock(name, 60_000)
+  await redis.del(name)
+  await assert.rejects(held.extend(60_000), Redlock.LockError)
+
+  const lease = await client.lock(name, { ttl: 600_000 }).acquire()
+  await redis.del(name)
+  lease.check() // only knows the last renewal
+  await assert.rejects(run(replacement('extend'), { lease }), LockLostError)
+})
+
+test("g2 the body of redlock's using still gets a signal", { skip: SLOW }, async (t) => {
+  const { client, name } = await connectBoth(t)
+  const work = (signal) => signal instanceof AbortSignal
+  assert.ok(await run(replacement('(signal)'), { lock: client.lock(name), work }))
+})
+
+test('g2 work may outlast the replacement of lockTimeout too', { skip: SLOW }, async (t) => {
+  const { redis, client, name } = await connectBoth(t)
+  const mutex = new Mutex(redis, name, { lockTimeout: 3000, refreshInterval: 500 })
+  await mutex.acquire()
+  await client.lock(name, { [replacement('lockTimeout')]: 3000 }).using(() => pause(3500))
+  assert.ok(mutex.isAcquired)
+  await mutex.release()
+})
+
+test("the replacement of a mutex's tryAcquire waits too", { skip: SLOW }, async (t) => {
+  const { redis, client, name } = await connectBoth(t)
+  const lock = client.lock(`mutex:${name}`)
+  const mutex = new Mutex(redis, name)
+  await redis.set(lock.name, 'another holder', 'PX', 500)
+  assert.ok(await mutex.tryAcquire())
+  await redis.set(lock.name, 'another holder', 'PX', 500)
+  assert.ok(await run(replacement('mutex.tryAcquire'), { lock }))
+})
+
+test("the page's lock gives up as redlock does", { skip: SLOW, timeout: 30_000 }, async (t) => {
+  const { redis, name } = await connectBoth(t)
+  await redis.set(`locks:${name}`, 'another holder', 'PX', 60_000)
+  const page = NEW.replace('redis://127.0.0.1:6379', serverUrl('redis'))
+  const wait = 'await lock.acquire().catch((error) => console.log(error.code))'
+  const program = new Program(t, page.replace('product/123', name) + wait)
+  await assert.rejects(new Redlock([redis]).lock(`locks:${name}`, 10_000), Redlock.LockError)
+  assert.equal(await program.line(), 'TIMEOUT')
+})
+
+test("the page's service starts without Redis, as with ioredis", { skip: SLOW }, async (t) => {
+  await new Program(t, NEW.replace(':6379', ':1')).end()
 })
