@@ -1,9 +1,11 @@
 //! The replication link is cut, the primary is killed and the replica promoted, again and again.
 //! Clients reach the primary at one address that follows it, like a virtual IP.
 //!
-//! Most rounds take the lock after the cut, so the grant is lost with its server. Some take it
-//! before the cut, so the new primary knows the grant and the holder continues. The others take it
-//! at the moment of the cut.
+//! With a disconnected replica, most rounds take the lock after the cut, so the grant is lost with
+//! its server. Some take it before the cut, so the new primary knows the grant and the holder
+//! continues. The others take it at the moment of the cut.
+//!
+//! A lagging replica stays connected until the acquire has returned, and the cut follows at once.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -19,9 +21,30 @@ use crate::outcome::{Outcome, TableRow};
 #[derive(clap::Args)]
 pub(crate) struct Options {
     /// Rounds that take the lock after the cut, for each setting of `fl.replicas`. A fifth as many
-    /// take it before the cut, and a fifth during the cut
+    /// take it before the cut, and a fifth during the cut. A lagging replica gets the same total
     #[arg(long, default_value_t = 50)]
     rounds: u32,
+}
+
+/// The state of the replica when the primary dies.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Replica {
+    Lagging,
+    Disconnected,
+}
+
+impl Replica {
+    fn describe(self) -> String {
+        match self {
+            Replica::Lagging => format!("a replica that lags by {} ms", LAG.as_millis()),
+            Replica::Disconnected => "a disconnected replica".to_owned(),
+        }
+    }
+
+    /// Returns true if the new primary must have every grant with this value of `fl.replicas`.
+    fn is_awaited_with(self, replicas: &str) -> bool {
+        replicas == "1" || (replicas == "auto" && self == Replica::Lagging)
+    }
 }
 
 /// The moment at which the lock is taken, relative to the cut.
@@ -30,11 +53,14 @@ enum AcquireTiming {
     After,
     Before,
     During,
+    /// Just before the cut, while the link is slow.
+    WhileLagging,
 }
 
 impl AcquireTiming {
-    fn in_round(round: u32) -> Self {
+    fn in_round(round: u32, replica: Replica) -> Self {
         match round % 7 {
+            _ if replica == Replica::Lagging => AcquireTiming::WhileLagging,
             5 => AcquireTiming::Before,
             6 => AcquireTiming::During,
             _ => AcquireTiming::After,
@@ -42,8 +68,8 @@ impl AcquireTiming {
     }
 }
 
-/// The setting that loses no grant. `auto` does, because the cut disconnects the only replica.
-const STRICT: &str = "1";
+/// The delay of a slow link in each direction.
+const LAG: Duration = Duration::from_millis(100);
 /// Longer than any round, so that no lease expires by itself.
 const TTL: Duration = Duration::from_secs(60);
 /// Longer than any step of this scenario takes.
@@ -53,10 +79,15 @@ pub(crate) async fn run(options: Options) -> Result<Outcome> {
     let mut outcome = Outcome::default();
     // The series run at the same time, because each mostly waits for its replicas.
     let rounds = options.rounds * 7 / 5;
-    let series = ["0", "auto", STRICT].map(|replicas| {
-        (replicas, tokio::spawn(async move { Series::new(replicas).await?.run(rounds).await }))
+    let series = [Replica::Lagging, Replica::Disconnected].map(|replica| {
+        ["0", "auto", "1"].map(|replicas| {
+            let run = async move { Series::new(replica, replicas).await?.run(rounds).await };
+            (replica, replicas, tokio::spawn(run))
+        })
     });
-    for (replicas, tally) in series {
+    for (replica, replicas, tally) in series.into_iter().flatten() {
+        let fault = format!("Redis: {} takes over, `replicas = {replicas}`", replica.describe());
+        outcome.report(&fault, "");
         let tally = tally.await??;
         for (label, count) in [
             ("primaries killed", tally.killed),
@@ -66,20 +97,23 @@ pub(crate) async fn run(options: Options) -> Result<Outcome> {
             ("grants lost", tally.lost),
             ("overlaps", tally.overlaps),
         ] {
-            outcome.report(format!("replicas = {replicas}: {label}"), count);
+            outcome.report(format!("  {label}"), count);
         }
-        outcome.check(replicas != STRICT || tally.overlaps == 0, || {
+        let is_awaited = replica.is_awaited_with(replicas);
+        outcome.check(!is_awaited || tally.overlaps == 0, || {
             format!("{} overlaps although the replica had acknowledged", tally.overlaps)
         });
         // Without a loss there were no faults, and the figures above would mean nothing.
         let expected = options.rounds;
-        let forgotten = if replicas == STRICT { tally.rejected } else { tally.lost };
-        outcome.check(forgotten >= expected, || {
-            format!("only {forgotten} of {expected} failovers lost anything")
+        let affected = match replica {
+            _ if !is_awaited => tally.lost,
+            Replica::Lagging => tally.kept,
+            Replica::Disconnected => tally.rejected,
+        };
+        outcome.check(affected >= expected, || {
+            format!("{fault}: only {affected} of {expected} failovers had the staged effect")
         });
         outcome.violations.extend(tally.violations);
-        let fault =
-            format!("Redis: a replica without the newest lock takes over, `replicas = {replicas}`");
         outcome.rows.push(TableRow {
             fault,
             times: tally.killed,
@@ -108,20 +142,21 @@ struct Series {
     primary: RedisServer,
     /// The address that clients use.
     address: Proxy,
+    replica: Replica,
     replicas: &'static str,
     holder: Lock,
     other: Lock,
 }
 
 impl Series {
-    async fn new(replicas: &'static str) -> Result<Self> {
+    async fn new(replica: Replica, replicas: &'static str) -> Result<Self> {
         let primary = RedisServer::start();
         let address = Proxy::to(primary.port());
         let url = format!("{}?fl.replicas={replicas}", address.redis_url());
         let options = LockOptions::new().ttl(TTL);
         let holder = Client::connect(&url).await?.lock_with("a", options.clone())?;
         let other = Client::connect(&url).await?.lock_with("a", options)?;
-        Ok(Series { primary, address, replicas, holder, other })
+        Ok(Series { primary, address, replica, replicas, holder, other })
     }
 
     async fn run(mut self, rounds: u32) -> Result<Tally> {
@@ -137,11 +172,17 @@ impl Series {
         };
         for round in 0..rounds {
             let (replica, link) = self.start_replica().await?;
-            let timing = AcquireTiming::in_round(round);
+            let timing = AcquireTiming::in_round(round, self.replica);
             let held = match timing {
                 AcquireTiming::Before => {
                     let lease = self.acquire(&self.holder).await?;
                     wait_until_replicated(&self.primary).await?;
+                    link.cut();
+                    Some(lease)
+                }
+                AcquireTiming::WhileLagging => {
+                    link.delay(LAG);
+                    let lease = self.acquire(&self.holder).await?;
                     link.cut();
                     Some(lease)
                 }
@@ -181,7 +222,7 @@ impl Series {
             };
             if held.is_some()
                 && !kept
-                && (timing == AcquireTiming::Before || self.replicas == STRICT)
+                && (timing == AcquireTiming::Before || self.replica.is_awaited_with(self.replicas))
             {
                 tally
                     .violations
