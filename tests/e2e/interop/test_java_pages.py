@@ -1,7 +1,7 @@
 """The Java code from the pages on replacing a lock compiles, and runs next to the old lock.
 
-The blocks are bodies of methods. ``TEMPLATES`` makes a class of each, and ``doc_programs/`` has
-the programs that call them.
+The blocks are bodies of methods. ``TEMPLATES`` makes a class of each, ``ROWS`` makes methods of
+the tables' cells, and ``doc_programs/`` has the programs that call them.
 """
 
 import os
@@ -21,7 +21,7 @@ NAME = f"migrate-{uuid.uuid4()}"
 REDIS = os.environ["FENCELOCK_TEST_REDIS_URL"].rstrip("/")
 ZOOKEEPER = os.environ["FENCELOCK_TEST_ZOOKEEPER_URL"].removeprefix("zookeeper://").split("/")[0]
 
-IMPORTS = "package page;\nimport dev.fencelock.*;\n"
+IMPORTS = "package page;\nimport dev.fencelock.*;\nimport java.time.Duration;\n"
 TEMPLATES = {
     "Two deployments": """
 public final class Release1 {
@@ -36,11 +36,11 @@ public final class Release1 {
     "From ShedLock": """
 public final class Nightly {
     @interface Scheduled { String cron(); }
-    @interface SchedulerLock { String name(); String lockAtMostFor(); }
-    private final NamedLock lock;
+    @interface SchedulerLock { String name(); String lockAtMostFor(); String lockAtLeastFor(); }
+    private final Fencelock client;
     private final Runnable report;
-    public Nightly(NamedLock lock, Runnable report) {
-        this.lock = lock;
+    public Nightly(Fencelock client, Runnable report) {
+        this.client = client;
         this.report = report;
     }
     private void report() {
@@ -50,6 +50,43 @@ public final class Nightly {
 }
 """,
 }
+# The heading, the first call in a row's left cell, and a method for the first in its right cell.
+ROWS = [
+    (
+        "From a ZooKeeper lock",
+        "acquire()",
+        "void curatorAcquire(NamedLock lock) throws Exception { %s; }",
+    ),
+    (
+        "From Redisson",
+        "isHeldByCurrentThread()",
+        "boolean redissonCheck(NamedLock lock) { return %s; }",
+    ),
+    (
+        "From Redisson",
+        "unlockAsync(threadId)",
+        "java.util.concurrent.CompletableFuture<RustLock> lockForAWorker(NamedLock lock) {"
+        " return %s; }",
+    ),
+    (
+        "From Hazelcast",
+        "isLockedByCurrentThread()",
+        "boolean hazelcastCheck(NamedLock lock) { return %s; }",
+    ),
+    ("From ShedLock", "LockExtender", "void shedLockExtend(NamedLock lock) { %s; }"),
+]
+
+
+def section(heading: str) -> str:
+    page = (ROOT / "core/docs/migrate/README.md").read_text(encoding="utf-8")
+    return page.split(f"\n## {heading}\n")[1].split("\n## ")[0]
+
+
+def replacement(heading: str, old: str) -> str:
+    """Returns the code that a table offers for an old call, as calls on ``lock``."""
+    row = rf"(?m)^\| `{re.escape(old)}`[^|]*\|[^`|]*`(.*?)`"
+    (code,) = re.findall(row, section(heading))
+    return re.sub(r"(\w+\()", r"lock.\1", code)
 
 
 @pytest.fixture(scope="session")
@@ -57,10 +94,10 @@ def classes(tmp_path_factory: pytest.TempPathFactory) -> str:
     """Compiles all blocks at once and returns the class path."""
     libraries = (INTEROP / "classpath").read_text(encoding="utf-8")
     sources, built = tmp_path_factory.mktemp("sources"), tmp_path_factory.mktemp("classes")
-    page = (ROOT / "core/docs/migrate/README.md").read_text(encoding="utf-8")
+    methods = [f"public static {method % replacement(*row)}\n" for *row, method in ROWS]
+    (sources / "Rows.java").write_text(f"{IMPORTS}public final class Rows {{{''.join(methods)}}}")
     for heading, template in TEMPLATES.items():
-        text = page.split(f"\n## {heading}\n")[1].split("\n## ")[0]
-        (code,) = re.findall(r"^```java\n(.*?)^```$", text, re.MULTILINE | re.DOTALL)
+        (code,) = re.findall(r"^```java\n(.*?)^```$", section(heading), re.MULTILINE | re.DOTALL)
         title = re.findall(r"class (\w+)", template)[0]
         (sources / f"{title}.java").write_text(IMPORTS + template % code)
     path = f"{JAR}:{libraries}:{built}"
@@ -107,12 +144,27 @@ def test_g1_shedlock_is_replaced_in_two_releases(classes: str) -> None:
         for holder in range(3)
         for other in range(3)
     ]
+    assert printed[9] == "2 repeats the short run of 1: false"
     # ShedLock's Redis record can have the same key as fencelock's. Its unlock deletes any record.
-    assert printed[9:] == ["the same key: true", "ours: true", "its unlock deletes ours: FREE"]
+    assert printed[10:] == ["the same key: true", "ours: true", "its unlock deletes ours: FREE"]
 
 
 def test_g1_curator_is_replaced_in_one_release(classes: str) -> None:
     assert run(classes, "CuratorPage", ZOOKEEPER, f"/{NAME}") == ["lost: 0"]
+
+
+def test_the_rows_notice_a_loss_and_an_interrupt_as_the_old_calls_do(classes: str) -> None:
+    assert run(classes, "TableRows", REDIS, ZOOKEEPER, f"{NAME}-rows") == [
+        "Redisson sees a loss: true",
+        "its row: true",
+        "Hazelcast's row: true",
+        "ShedLock sees a loss: true",
+        "its row: true",
+        "Redisson locks again after a worker's release: true",
+        "its row: true",
+        "Curator stops waiting at a shutdown: true",
+        "its row: true",
+    ]
 
 
 def test_g2_a_collection_longer_than_the_ttl_costs_no_lock(classes: str) -> None:

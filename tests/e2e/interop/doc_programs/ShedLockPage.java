@@ -1,5 +1,6 @@
 import dev.fencelock.ClientOptions;
 import dev.fencelock.Fencelock;
+import dev.fencelock.LockInfo;
 import dev.fencelock.NamedLock;
 import java.time.Duration;
 import java.time.Instant;
@@ -29,19 +30,24 @@ final class ShedLockPage {
                     + " locked_at TIMESTAMP, locked_by VARCHAR(255))");
         }
         var shedlock = new DefaultLockingTaskExecutor(new JdbcLockProvider(source));
-        Fencelock client = Fencelock.connect(arguments[0]);
-        NamedLock lock = client.lock("nightly-" + arguments[1]);
-        Consumer<Runnable> release2 = task -> new page.Nightly(lock, task).nightly();
+        Fencelock client =
+                Fencelock.connect(arguments[0], ClientOptions.defaults().prefix(arguments[1]));
+        Consumer<Runnable> release2 = task -> new page.Nightly(client, task).nightly();
         List<Consumer<Runnable>> releases = List.of(
                 task -> shedlock.executeWithLock(task, once()),
                 task -> shedlock.executeWithLock((Runnable) () -> release2.accept(task), once()),
                 release2);
         for (int holder = 0; holder < 3; holder++) {
             for (int other = 0; other < 3; other++) {
-                boolean excluded = excludes(releases.get(holder), releases.get(other));
+                boolean excluded = excludes(client, releases.get(holder), releases.get(other));
                 System.out.println(holder + " excludes " + other + ": " + excluded);
             }
         }
+        endMinimumTimes(client);
+        AtomicBoolean isRepeated = new AtomicBoolean();
+        releases.get(1).accept(() -> {});
+        release2.accept(() -> isRepeated.set(true));
+        System.out.println("2 repeats the short run of 1: " + isRepeated);
         bareDelete(arguments[0], arguments[1]);
         System.exit(0);
     }
@@ -51,9 +57,18 @@ final class ShedLockPage {
         return new LockConfiguration(Instant.now(), "nightly", atMost, Duration.ofMillis(1));
     }
 
+    /** Ends the last task's {@code lockAtLeastFor} and {@code minHold}, but not a lock that is still held. */
+    private static void endMinimumTimes(Fencelock client) throws InterruptedException {
+        Thread.sleep(5);
+        if (client.inspect("nightly").state() == LockInfo.State.COOLDOWN) {
+            client.forceRelease("nightly");
+        }
+    }
+
     /** Returns true if {@code other} skips its task while the holder runs, and only then. */
-    private static boolean excludes(Consumer<Runnable> holder, Consumer<Runnable> other) throws InterruptedException {
-        Thread.sleep(5); // so that `lockAtLeastFor` of the last task is over
+    private static boolean excludes(Fencelock client, Consumer<Runnable> holder, Consumer<Runnable> other)
+            throws InterruptedException {
+        endMinimumTimes(client);
         CountDownLatch runs = new CountDownLatch(1);
         CountDownLatch end = new CountDownLatch(1);
         Thread thread = new Thread(() -> holder.accept(() -> {
@@ -66,7 +81,7 @@ final class ShedLockPage {
         other.accept(() -> meanwhile.set(true));
         end.countDown();
         thread.join();
-        Thread.sleep(5);
+        endMinimumTimes(client);
         AtomicBoolean afterwards = new AtomicBoolean();
         other.accept(() -> afterwards.set(true));
         if (!afterwards.get()) {

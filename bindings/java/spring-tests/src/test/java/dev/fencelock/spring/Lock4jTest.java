@@ -45,6 +45,9 @@ class Lock4jTest {
             return body.call();
         }
 
+        @Lock4j(name = "job", keys = "#id", acquireTimeout = 3_600_000)
+        public void runPatiently(String id) {}
+
         @Lock4j(name = "job", keys = "#id", acquireTimeout = 0, expire = 3000, autoRelease = false)
         public void submit(String id) {}
 
@@ -136,6 +139,23 @@ class Lock4jTest {
         assertThat(template.releaseLock(held)).isTrue();
         assertThat(Thread.interrupted()).isTrue();
         assertThat(state()).isEqualTo(State.FREE);
+    }
+
+    @Test
+    void anInterruptEndsTheWaitAsBefore() {
+        try (RustLock taken = before.other().acquire(key)) {
+            for (Jobs jobs : new Jobs[] {oldJobs, newJobs}) {
+                CompletableFuture<Throwable> call = new CompletableFuture<>();
+                Thread worker = new Thread(() -> call.complete(Race.errorOf(() -> jobs.runPatiently(id))));
+                worker.setDaemon(true);
+                worker.start();
+                Race.await("the end of the wait", () -> {
+                    worker.interrupt();
+                    return call.isDone();
+                });
+                assertThat(call.join()).isNotNull();
+            }
+        }
     }
 
     @Test
