@@ -54,7 +54,7 @@ CLAIMS = [
     Claim(
         "core/docs/jobs.md",
         ["java"],
-        "bindings/java/spring-tests/src/test/java/dev/fencelock/spring/DocsTest.java",
+        "bindings/java/spring-tests/src/test/java/dev/fencelock/spring/ScheduledJobTest.java",
         "jobs.md",
         "Spring's *",
     ),

@@ -85,8 +85,15 @@ class WebFluxTest {
 
     @BeforeAll
     static void compile(@TempDir Path folder) throws Exception {
-        String code = String.format(AROUND, DocsTest.block(DocsTest.read("../../../core/docs/frameworks.md")));
-        recipe = (BiFunction) DocsTest.load(folder, code).getConstructor().newInstance();
+        recipe = compile(folder, "");
+    }
+
+    /** Compiles the recipe, with further arguments after the name of its lock. */
+    private static BiFunction<Fencelock, LongFunction<Mono<Boolean>>, Mono<Boolean>> compile(
+            Path folder, String options) throws Exception {
+        String code = DocsTest.block(DocsTest.read("../../../core/docs/frameworks.md"));
+        code = String.format(AROUND, Release.replace(code, "+ product", "+ product" + options));
+        return (BiFunction) DocsTest.load(folder, code).getConstructor().newInstance();
     }
 
     @BeforeEach
@@ -220,6 +227,48 @@ class WebFluxTest {
         assertThat(app.other().inspect(Race.NAME).state()).isEqualTo(State.FREE);
         assertThat(sale.retry(2).block()).isTrue();
         assertThat(tokens).hasSize(3).doesNotHaveDuplicates().isSorted();
+    }
+
+    @Test
+    void g13_workThatOutlastsItsContextExcludesTheNextContext() {
+        CompletableFuture<Boolean> work = new CompletableFuture<>();
+        CompletableFuture<Void> started = new CompletableFuture<>();
+        CompletableFuture<Boolean> first = sell(token -> {
+                    started.complete(null);
+                    return Mono.fromFuture(work);
+                })
+                .toFuture();
+        Race.await("the work", started::isDone);
+        String url = app.context().getEnvironment().getProperty("fencelock.url");
+        app.context().close();
+        try (App next = new App().set("fencelock.url=" + url).start()) {
+            CompletableFuture<Boolean> second = recipe.apply(
+                            next.bean(Fencelock.class), token -> Mono.just(work.isDone()))
+                    .retry(10)
+                    .toFuture();
+            awaitQueued(1);
+            work.complete(true);
+            assertThat(first.join()).isTrue();
+            assertThat(second.join()).isTrue();
+        }
+    }
+
+    @Test
+    @Tag("slow")
+    void maxHoldFreesTheLockOfWorkThatHangs(@TempDir Path folder) throws Exception {
+        CompletableFuture<Boolean> work = new CompletableFuture<>();
+        CompletableFuture<Void> started = new CompletableFuture<>();
+        CompletableFuture<Boolean> sale = compile(folder, ", LockOptions.defaults().maxHold(Duration.ofSeconds(2))")
+                .apply(app.bean(Fencelock.class), token -> {
+                    started.complete(null);
+                    return Mono.fromFuture(work);
+                })
+                .toFuture();
+        Race.await("the work", started::isDone);
+        awaitFree();
+        assertThat(sale).isNotDone();
+        work.complete(true);
+        assertThatThrownBy(sale::join).hasCauseInstanceOf(LockLostException.class);
     }
 
     @Test
