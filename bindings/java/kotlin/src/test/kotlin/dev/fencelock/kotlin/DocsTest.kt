@@ -22,7 +22,7 @@ class DocsTest {
 
         lock.withLock(timeout = 5.seconds) { lease -> // or LockTimeoutException
             update(lease.token) // your database can reject older tokens
-            lease.check() // throws LockLostException; needs no I/O
+            lease.renew() // asks the server before an irreversible step, and throws after a loss
         }
 
         lock.tryAcquire()?.use { lease -> // skipped if the lock is taken
