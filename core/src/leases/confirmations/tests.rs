@@ -25,6 +25,8 @@ use crate::runtime::engine::Engine;
 
 /// Longer than any test, so that no request is repeated.
 const HOUR: Duration = Duration::from_secs(3_600);
+/// Shorter than the limit of `make mutants`, so that a hang counts as a failure there.
+const HANG_TIMEOUT: Duration = Duration::from_secs(15);
 const FOUND: Result<RenewReply> = Ok(RenewReply::Renewed(Validity::FullTtl));
 
 /// The requests that wait for the test's reply.
@@ -165,7 +167,7 @@ impl Fixture {
     async fn await_request<T>(&mut self, requests: &Requests<T>) {
         let start = Instant::now();
         while requests.0.lock().unwrap().is_empty() {
-            assert!(start.until(Instant::now()) < ms(15_000), "no request arrived");
+            assert!(start.until(Instant::now()) < HANG_TIMEOUT, "no request arrived");
             tokio::time::sleep(ms(1)).await;
             self.poll();
         }
@@ -283,5 +285,6 @@ async fn the_started_task_runs_although_no_caller_is_polled() {
     turn.confirmations.start(&turn.client, &turn.held);
     turn.await_request(&turn.backend.clone().renewals).await;
     turn.answer_renewal(FOUND);
-    assert_eq!(turn.confirmations.outcome(token(1)).await.unwrap(), Released);
+    let outcome = tokio::time::timeout(HANG_TIMEOUT, turn.confirmations.outcome(token(1))).await;
+    assert_eq!(outcome.expect("an outcome").unwrap(), Released);
 }
