@@ -265,7 +265,7 @@ async fn the_last_release_makes_up_for_a_failed_renewal_but_not_for_a_loss() {
 }
 
 #[tokio::test]
-async fn a_closing_client_releases_ahead_of_a_slow_renewal_and_ignores_its_reply() {
+async fn a_closing_client_releases_ahead_of_a_late_renewal_and_ignores_its_reply() {
     let mut turn = Fixture::new();
     turn.pass_on(1);
     turn.client.closing.cancel();
