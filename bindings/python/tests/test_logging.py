@@ -36,7 +36,8 @@ def test_a_handler_may_block_and_use_locks(client: Client, name: str) -> None:
                 entered.set()
                 assert leave.wait(HANG_TIMEOUT)
                 with client.lock(name + "/used by the handler"):
-                    used.set()
+                    pass
+                used.set()  # only after the release, because the test then closes the client
 
     logger = logging.getLogger("fencelock")
     handler = Handler()
