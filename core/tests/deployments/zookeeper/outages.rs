@@ -41,3 +41,23 @@ async fn g2_a_lease_and_a_waiter_survive_half_the_ttl_at_each_phase_of_the_heart
     let results = join_all((0..16).map(|seconds| survives(port, ms(seconds * 1_000)))).await;
     assert_eq!(results, [true; 16]);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g2_a_lease_survives_two_outages_that_are_a_third_of_the_ttl_apart() {
+    let ensemble = block_in_place(|| ZooKeeperEnsemble::start_with_default_times(1));
+    let survives_twice = async |age: Duration| {
+        let proxy = Proxy::to(ensemble.members[0].port());
+        let client = Client::connect(&format!("zookeeper://{}/", proxy.host())).await.unwrap();
+        let lease = lock(&client, &age.as_millis().to_string(), TTL).acquire().await.unwrap();
+        sleep(age).await;
+        for _ in 0..2 {
+            proxy.cut();
+            sleep(OUTAGE).await;
+            proxy.heal();
+            sleep(TTL / 3).await;
+        }
+        lease.is_held() && lease.release().await.is_ok()
+    };
+    let results = join_all((0..10).map(|seconds| survives_twice(ms(seconds * 1_000)))).await;
+    assert_eq!(results, [true; 10]);
+}
