@@ -4,18 +4,17 @@ import { once } from 'node:events'
 import { connect } from 'node:net'
 import { runCase } from './conformance/runner.mjs'
 
-/** Returns the outcome of each case. */
+/**
+ * Returns the outcome of each case. The cases run one at a time, because they share a thread, and
+ * under emulation one case can hold up the timers of another for seconds.
+ */
 export async function runCases(fencelock, cases) {
   const outcomes = []
-  const left = cases.values()
-  const work = async () => {
-    for (const { name, url, server, steps } of left) {
-      const space = { url, server: server && { send: sender(server[0]), prefix: server[1] } }
-      const error = await runCase(fencelock, space, steps).catch((error) => error.message)
-      outcomes.push({ name, error: error ?? null })
-    }
+  for (const { name, url, server, steps } of cases) {
+    const space = { url, server: server && { send: sender(server[0]), prefix: server[1] } }
+    const error = await runCase(fencelock, space, steps).catch((error) => error.message)
+    outcomes.push({ name, error: error ?? null })
   }
-  await Promise.all([work(), work(), work(), work()])
   return outcomes
 }
 
