@@ -47,6 +47,7 @@ table() {
         eval 'PATH=$PATH:/usr/sbin on_path mariadbd mariadb'
     need mysql mysqld "" mysql-server=8.4 eval 'at_least 8.0.30 mysqld --version && ! mysqld --version | grep MariaDB'
     need pgbouncer pgbouncer "" "" eval 'PATH=$PATH:/usr/sbin pgbouncer --version'
+    need prometheus "prometheus promtool" "" "" eval 'prometheus --version && promtool --version'
     need mysqlclient mariadb_config libmariadb-dev mariadb-connector-c
     need mysqlclient python3-config python3-dev "python=$(python3 -V 2>&1 | grep -oE '3\.[0-9]+')"
 }
@@ -129,22 +130,31 @@ from_conda_forge() { # PROGRAMS DEBIAN CONDA
     fi
 }
 
-# conda-forge has no PgBouncer. Unpacking Debian's packages needs no root, and enables no service.
-unpack_pgbouncer() { # PROGRAMS DEBIAN CONDA
-    [[ $1 == pgbouncer ]] && on_path apt-get 2>/dev/null || return 0
-    echo "unpacking from Debian: pgbouncer"
-    local folder=$tools/pgbouncer package
+# Unpacking Debian's packages needs no root, and enables no service. A server's package has the name
+# of its first program, and `needed` matches the dependencies that a plain system lacks.
+unpack_from_debian() { # PROGRAMS DEBIAN CONDA
+    local server=${1%% *} needed package program
+    case $server in
+    pgbouncer) needed='lib(c-?ares|event)[^ ]*' ;;
+    prometheus) needed=promtool ;; # a separate package after Debian 12
+    *) return 0 ;;
+    esac
+    on_path apt-get 2>/dev/null || return 0
+    echo "unpacking from Debian: $server"
+    local folder=$tools/$server
     local apt=(apt-get -qq -o Dir::State::Lists="$folder/apt" -o Dir::Cache="$folder/apt" -o APT::Sandbox::User=root)
     rm -rf "$folder" && mkdir -p "$folder/apt/partial"
-    "${apt[@]}" update && (cd "$folder/apt" && "${apt[@]}" download pgbouncer \
-        $(apt-cache "${apt[@]:2}" depends pgbouncer | grep -oE 'lib(c-?ares|event)[^ ]*')) || return 0
+    "${apt[@]}" update && (cd "$folder/apt" && "${apt[@]}" download "$server" \
+        $(apt-cache "${apt[@]:2}" depends "$server" | grep -oE "$needed")) || return 0
     for package in "$folder"/apt/*.deb; do
         dpkg-deb --extract "$package" "$folder"
     done
     rm -r "$folder/apt"
-    printf '#!/usr/bin/env bash\nLD_LIBRARY_PATH=%q exec %q "$@"\n' \
-        "$(echo "$folder"/usr/lib/*-linux-*)" "$folder/usr/sbin/pgbouncer" >"$tools/bin/pgbouncer"
-    chmod +x "$tools/bin/pgbouncer"
+    for program in $1; do
+        printf '#!/usr/bin/env bash\nLD_LIBRARY_PATH=%q exec %q "$@"\n' \
+            "$(echo "$folder"/usr/lib/*-linux-*)" "$(echo "$folder"/usr/*bin/"$program")" >"$tools/bin/$program"
+        chmod +x "$tools/bin/$program"
+    done
 }
 
 complaint() { # PROGRAMS DEBIAN CONDA
@@ -208,7 +218,7 @@ if [[ $(action=complaint table) ]]; then
         apt_install "$debian" || true
     fi
     action=from_conda_forge table
-    action=unpack_pgbouncer table
+    action=unpack_from_debian table
     missing=$(action=complaint table)
     if [[ $missing ]]; then
         echo "$missing"
