@@ -104,7 +104,7 @@ c: tools-rust ## build the C library and install it in PREFIX, which is target/i
 	bindings/c/install.sh $(BUILD_OUT) $(INSTALL_TO)
 
 wasm: tools-rust tools-node ## build the WebAssembly package below target/wasm; needs rustup
-	bindings/build.sh wasm32-wasip2 release
+	bindings/packaging/build.sh wasm32-wasip2 release
 	bindings/wasm/pack.sh target/wasm32-wasip2/release/fencelock_wasm.wasm target/wasm
 
 c-header: tools-rust ## regenerate include/fencelock.h from bindings/c/src
@@ -118,14 +118,14 @@ cli: tools-rust ## build the command and install it in PREFIX, with manual and c
 	$(PIP) ziglang==0.17.1 cargo-zigbuild==0.24.1
 	@touch $@
 
-# The platforms of `make dist`, beginning with this machine's. bindings/build.sh describes them.
+# The platforms of `make dist`, beginning with this machine's. bindings/packaging/build.sh describes them.
 TARGETS = $(shell rustc -vV | sed -n 's/^host: //p') wasm32-wasip2
 dist: export PATH := $(VENV):$(PATH)
 dist: tools-node .venv/.zig dev-uniffi ## the packages to publish, with checksums and sizes, below target/packages
 	$(call cargo-tool,cargo-cyclonedx,0.5.9)
 	$(call cargo-tool,cargo-bundle-licenses,5.0.0)
-	$(if $(BUILT),,for target in $(TARGETS); do bindings/build.sh $$target $(PROFILE); done)
-	bindings/dist.sh target/packages $(TARGETS:%=target/%/$(PROFILE:dev=debug))
+	$(if $(BUILT),,for target in $(TARGETS); do bindings/packaging/build.sh $$target $(PROFILE); done)
+	bindings/packaging/dist.sh target/packages $(TARGETS:%=target/%/$(PROFILE:dev=debug))
 
 # ---- Lint and documentation
 
@@ -151,7 +151,7 @@ lint-python: export MYPY_CACHE_DIR := $(CURDIR)/target/mypy
 lint-python: .venv/.ready
 	$(VENV)/ruff check .
 	$(VENV)/ruff format --check .
-	for folder in examples/python bindings/{archive,release}.py tests/{bench,chaos/mutate.py,chaos/outages,conformance,platforms,scripts} tests/e2e/*/; do \
+	for folder in examples/python bindings/packaging tests/{bench,chaos/mutate.py,chaos/outages,conformance,platforms,scripts} tests/e2e/*/; do \
 		$(VENV)/mypy --config-file tests/mypy.ini $$folder; done
 	cd bindings/python && $(VENV)/mypy
 

@@ -46,7 +46,7 @@ test: ## the quick tier, with real servers; the last line is the total
 
 test-all: ## all tests, also failovers, bounds on real time, sanitizers and packages
 	@tests/scripts/tools.sh rust python node java c packages docs redis mongodb zookeeper \
-		postgresql pgbouncer mariadb mysql mysqlclient
+		postgresql pgbouncer mariadb mysql mysqlclient prometheus
 	@tests/scripts/tools.sh jdk 8 >/dev/null && tests/scripts/tools.sh jdk 25 >/dev/null
 	@$(MAKE) steps TIER=all
 
@@ -84,7 +84,7 @@ dev-%:
 # `install` creates a new file, so running processes keep the old module.
 dev-node: tools-rust $(NODE_MODULES)
 	cargo build $(LOCKED) -p fencelock-node
-	source bindings/platform.sh $(DEV_OUT) && install $(DEV_OUT)/$$(library node) bindings/node/$(FENCELOCK_NODE_MODULE)
+	source bindings/packaging/platform.sh $(DEV_OUT) && install $(DEV_OUT)/$$(library node) bindings/node/$(FENCELOCK_NODE_MODULE)
 
 # With fencelock-shared selected, the drivers get the same features as in all other builds.
 testkit: tools-rust ## build target/debug/testkit, which runs a command with its own servers
@@ -99,13 +99,19 @@ rust-tests: testkit
 	cargo test $(LOCKED) -p fencelock-cli --no-run
 	$(call tier,,cargo test $(CRATES) --test deployments --no-run)
 
+SCRAPED_SERVICE := target/scraped-service/classpath
 downloads: .venv/.ready $(if $(filter node,$(WITHOUT)),,$(NODE_MODULES)) \
-	$(if $(NO_JAVA),,interop tools-zookeeper) $(call tier,,.venv/.mysqlclient uniffi-generator)
+	$(if $(NO_JAVA),,interop tools-zookeeper) $(call tier,,.venv/.mysqlclient uniffi-generator $(SCRAPED_SERVICE))
 
 # The other Java locks and the JDBC drivers that tests use.
 interop: target/interop/classpath
 target/interop/classpath: $(wildcard tests/e2e/interop/java/pom.xml tests/e2e/interop/java/src/main/java/*) | tools-java
 	mvn -q -B -Dstyle.color=never -f tests/e2e/interop/java package
+	@touch $@
+
+# The libraries of the Spring service that Prometheus scrapes.
+$(SCRAPED_SERVICE): tests/e2e/docs/spring/pom.xml | tools-java
+	mvn -q -B -Dstyle.color=never -f $< dependency:build-classpath -Dmdep.outputFile=$(CURDIR)/$@
 	@touch $@
 
 # Prisma generates its clients offline if any file stands in for its engine for migrations.
@@ -199,7 +205,7 @@ test-cli: $(call needs) ## the tests of the command
 test-sales: $(call needs,dev-python dev-node dev-java interop) ## buyers of each language sell under the fence
 	$(WITH_SERVERS) $(PYTEST) tests/e2e/transactions $(call without,$(filter node java,$(WITHOUT)))
 
-test-docs: $(call tier,,tools-docs) $(call needs,dev-python dev-java dev-node dev-c $(call tier,,dev-cli interop)) ## the code blocks and links of the pages
+test-docs: $(call tier,,tools-docs tools-prometheus $(SCRAPED_SERVICE)) $(call needs,dev-python dev-java dev-node dev-c $(call tier,,dev-cli interop)) ## the code blocks and links of the pages
 	$(WITH_POSTGRESQL)$(call tier,,$(comma)mariadb$(comma)mysql) $(PYTEST) tests/e2e/docs \
 		$(call without,$(patsubst %,md-%],$(WITHOUT:node=js)))
 
@@ -217,8 +223,8 @@ examples: tools-c $(call needs,dev-python dev-node dev-java dev-c) ## four langu
 
 # `test-c` leaves a sanitized library in the target folder, so this step builds the C library again.
 test-packages: tools-c tools-packages $(call needs,$(BUILDS)) ## each package is installed in an empty folder and used
-	PATH="$(VENV):$$PATH" bindings/build.sh host dev c python
-	bindings/dist.sh target/packages-debug $(DEV_OUT)
+	PATH="$(VENV):$$PATH" bindings/packaging/build.sh host dev c python
+	bindings/packaging/dist.sh target/packages-debug $(DEV_OUT)
 	FENCELOCK_TEST_DIST=target/packages-debug $(SERVERS) redis $(PYTEST) tests/e2e/packages
 
 # ---- Other platforms

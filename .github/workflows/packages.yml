@@ -52,7 +52,7 @@ jobs:
             3.14t
             3.13
       - run: grep -hoE '(maturin|ziglang|cargo-zigbuild)==[0-9.]+' tests/requirements.txt Makefile | xargs pip install
-      - run: bindings/build.sh "$TARGET" "$PROFILE"
+      - run: bindings/packaging/build.sh "$TARGET" "$PROFILE"
       # An artifact would lose the permissions of its files.
       - run: tar -cf "$TARGET.tar" "target/$TARGET/${PROFILE/dev/debug}"/{*fencelock*,wh[e]els}
         shell: bash -O nullglob -euo pipefail {0}
@@ -60,6 +60,7 @@ jobs:
         with:
           name: build-${{ matrix.target }}
           path: ${{ matrix.target }}.tar
+          retention-days: 1
 
   pack:
     needs: build
@@ -78,6 +79,8 @@ jobs:
           targets=
           for build in target/builds/*.tar; do
             tar -xf "$build"
+            # A runner's disk has little room for a second copy of all builds.
+            rm "$build"
             targets+=" $(basename "$build" .tar)"
           done
           # The build for this machine may be the one that failed.

@@ -17,7 +17,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with: { persist-credentials: false }
-      - run: bindings/release.py check "$GITHUB_REF_NAME"
+      - run: bindings/packaging/release.py check "$GITHUB_REF_NAME"
 
   packages:
     uses: ./.github/workflows/packages.yml

@@ -15,8 +15,8 @@ IFS=. read -r major minor _ <<<"$version"
 # The same rule as in build.rs: before 1.0, each minor version may change the interface.
 abi=$major
 ((major > 0)) || abi=$major.$minor
-# shellcheck source=bindings/platform.sh
-source "$here/../platform.sh" "$built"
+# shellcheck source=bindings/packaging/platform.sh
+source "$here/../packaging/platform.sh" "$built"
 
 mkdir -p "$prefix"/{include,lib/pkgconfig,lib/cmake/fencelock}
 cp "$header" "$prefix/include/"

@@ -9,8 +9,8 @@ set -euo pipefail
 
 built=$1
 prefix=${2:?name the folder to install into}
-# shellcheck source=bindings/platform.sh
-source "$(dirname "$0")/../platform.sh" "$built"
+# shellcheck source=bindings/packaging/platform.sh
+source "$(dirname "$0")/../packaging/platform.sh" "$built"
 program=fencelock$program_suffix
 command=${3:-$built/$program}
 

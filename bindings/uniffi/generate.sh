@@ -9,8 +9,8 @@ set -euo pipefail
 built=$(cd "$1" && pwd)
 cd "$(dirname "$0")"
 
-# shellcheck source=bindings/platform.sh
-source ../platform.sh "$built"
+# shellcheck source=bindings/packaging/platform.sh
+source ../packaging/platform.sh "$built"
 library=$(library uniffi)
 
 kotlin=../java/kotlin/target

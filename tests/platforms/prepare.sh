@@ -42,14 +42,14 @@ node_for() { # TARGET
 }
 
 build() { # TARGET PART...
-    CARGO_TARGET_DIR=$here bindings/build.sh "$1" dev "${@:2}"
+    CARGO_TARGET_DIR=$here bindings/packaging/build.sh "$1" dev "${@:2}"
 }
 
 # This machine's build is that of `make test`.
 host() {
     conda python3.10 linux-64 python=3.10
     conda python3.14t linux-64 python-freethreading=3.14
-    PATH=$tools/python3.14t/bin:$PATH bindings/build.sh host dev node java c cli python python3.14t
+    PATH=$tools/python3.14t/bin:$PATH bindings/packaging/build.sh host dev node java c cli python python3.14t
     # The runner of the Java tests needs their class path.
     make dev-java
     mvn -B -ntp -q -f bindings/java -pl fencelock org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies \
@@ -103,7 +103,7 @@ wasm() {
 }
 
 pack() {
-    bindings/dist.sh target/platforms/packages target/debug "$here"/*-*/debug
+    bindings/packaging/dist.sh target/platforms/packages target/debug "$here"/*-*/debug
 }
 
 (($# > 0)) || set -- host aarch64 musl windows wasm pack

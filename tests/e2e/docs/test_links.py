@@ -7,13 +7,13 @@ import fencelock
 import pages
 import pytest
 
-LINK = re.compile(r"\[[^\]]*\]\(([^)\s]+)\)|^\[[^\]]+\]: (\S+)$", re.MULTILINE)
-# The form that bindings/release.py gives to the links of published pages.
+LINK = re.compile(r"\[[^\]]*\]\(([^)\s]+)\)|(?:^\[[^\]]+\]|runbook_url): (\S+)$", re.MULTILINE)
+# The form that bindings/packaging/release.py gives to the links of published pages.
 OWN_FILE = re.compile(rf"https://\S+/blob/v{re.escape(fencelock.__version__)}/")
 TEST = re.compile(r"\bg\d+_(?:g\d+_)*[a-z]\w+|\b\w+_keeps_its_promises\b")
 
 
-@pytest.mark.parametrize("page", pages.names())
+@pytest.mark.parametrize("page", [*pages.names(), "examples/prometheus/alerts.yml"])
 def test_links_lead_somewhere(page: str) -> None:
     wrong = []
     for targets in LINK.findall(pages.prose(page)):

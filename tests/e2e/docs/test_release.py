@@ -17,7 +17,7 @@ TAG = f"v{version}"
 OWNER = ["https://example.com/ada/fencelock", "Ada <O'Neil> & Co", "ada@example.com"]
 TARGETS = re.findall(r"target: (\S+) }", (ROOT / ".github/workflows/packages.yml").read_text())
 NATIVE = [target for target in TARGETS if not target.startswith("wasm")]
-NAMES = ". bindings/platform.sh $0/x; echo $platform $node_platform $(library %s) $jna_platform"
+NAMES = ". bindings/packaging/platform.sh $0/x; echo $platform $node_platform $(library %s) $jna_platform"
 WHEELS = {
     "unknown-linux-gnu": "manylinux_2_17_{0}.manylinux2014_{0}",
     "unknown-linux-musl": "musllinux_1_2_{0}",
@@ -27,7 +27,7 @@ WHEELS = {
 
 
 def release(clone: Path, *arguments: str, **variables: str) -> tuple[int, str]:
-    return run(clone, "bindings/release.py", *arguments, **variables)
+    return run(clone, "bindings/packaging/release.py", *arguments, **variables)
 
 
 @pytest.fixture
@@ -41,9 +41,10 @@ def clone(tmp_path: Path) -> Path:
         "Cargo.lock",
         "include",
         "*/Native.java",
+        "*/alerts.yml",
     ]
     for name in [
-        "bindings/release.py",
+        "bindings/packaging/release.py",
         *run(ROOT, "git", "-c", "safe.directory=*", "ls-files", *wanted)[1].split(),
     ]:
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
@@ -114,6 +115,12 @@ def test_the_check_lists_all_faults_at_once(clone: Path) -> None:
     assert status
     for name, (*_, message) in edits.items():
         assert re.search(f"^{name}.*{message}", output, re.MULTILINE), output
+
+
+def test_each_alert_links_its_section_in_the_released_version(clone: Path) -> None:
+    rules = (clone / "examples/prometheus/alerts.yml").read_text()
+    link = rf"runbook_url: https://\S+/blob/{TAG}/core/docs/operate\.md#\S+"
+    assert len(re.findall(link, rules)) == rules.count("- alert:") > 0
 
 
 @pytest.mark.parametrize("owner", ["OWNER", "grace"])

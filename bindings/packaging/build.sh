@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
 # Builds the bindings for one platform. `dist.sh` packs the results.
 #
-# usage: bindings/build.sh TARGET PROFILE [PART...]
+# usage: bindings/packaging/build.sh TARGET PROFILE [PART...]
 #
 # TARGET is a target of rustc, or `host`. The parts are node, java, uniffi, c, cli, wasm, python,
 # python3.14t and the names of other crates. Wheels go to the folder `wheels` of the build.
 #
 # zig links for Linux. It uses the glibc of 2012, so the packages run on systems as old as RHEL 7.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 target=$1 profile=$2
 shift 2

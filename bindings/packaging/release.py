@@ -25,7 +25,7 @@ from pathlib import Path
 from xml.etree import ElementTree
 from xml.sax.saxutils import escape
 
-ROOT = Path(__file__).resolve().parents[1]
+ROOT = Path(__file__).resolve().parents[2]
 VERSION: str = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
 CRATES = [
     f"{name}/Cargo.toml" for name in ("core", "bindings/shared", "bindings/metrics", "bindings/cli")
@@ -34,13 +34,16 @@ NPM = ["bindings/node/package.json", "bindings/wasm/package.json"]
 PYPROJECT, POM = "bindings/python/pyproject.toml", "bindings/java/pom.xml"
 JARS = ["fencelock", "fencelock-spring-boot-starter", "fencelock-kotlin"]
 
-# Registries show these pages outside the repository, where a relative link leads nowhere.
+# Registries and alerts show these outside the repository, where a relative link leads nowhere.
 PUBLISHED_PAGES = [
+    "examples/prometheus/alerts.yml",
     "core/README.md",
     "core/docs/guarantees.md",
     *(f"bindings/{name}/README.md" for name in ("cli", "java", "node", "python", "wasm")),
 ]
-RELATIVE_LINK = re.compile(r"(\]\(|^\[[^\]]+\]: )(?![a-z]+:|#)([\w./-]*[./][\w./-]*)", re.MULTILINE)
+RELATIVE_LINK = re.compile(
+    r"(\]\(|^\[[^\]]+\]: |runbook_url: )(?![a-z]+:|#)([\w./-]*[./][\w./-]*)", re.MULTILINE
+)
 # The pages for users may not say any of this, because users install from a registry.
 UNRELEASED = re.compile(
     r"(?i)\b(a|your|fresh)\s+clone\b|isn't (on \S+.*yet|released)|until (it's on|\w+ is released)"
@@ -56,6 +59,7 @@ VERSIONS = {
     "*/pom.xml": r"<artifactId>fencelock.*</artifactId>\s+<version>(\d.*)</version>",
     "include/fencelock.h": r'FENCELOCK_VERSION "(.*)"',
     "*/Native.java": r' VERSION = "(.*)"',
+    "*/alerts.yml": r"/blob/v(\d+\.\d+\.\d+)",
     "*.md": r"(?:fencelock[a-z-]*[-:]|/blob/v)(\d+\.\d+\.\d+)",
 }
 # The platforms of the workflow `packages`, and their names in Node, in a wheel and in Kotlin's jar.

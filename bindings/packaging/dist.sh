@@ -2,12 +2,12 @@
 # Packs what is published: one file for each way to install it, with a bill of materials, checksums
 # and sizes. `build.sh` must have made each build.
 #
-# usage: bindings/dist.sh OUT BUILT...    (such as target/packages target/wasm32-wasip2/release)
+# usage: bindings/packaging/dist.sh OUT BUILT...    (such as target/packages target/wasm32-wasip2/release)
 #
 # A command that runs on this machine prints the manual: HOST_COMMAND, or else that of the first build.
 # For macOS, avoid GNU options. Its bash also treats an empty array as unset.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 out=$1
 shift
@@ -41,7 +41,7 @@ add_notices() { # FOLDER
 archive() { # NAME: packs $scratch/NAME, which it puts licences into
     cp LICENSE "$scratch/$1/"
     add_notices "$scratch/$1"
-    "$python/python" bindings/archive.py tar "$scratch/$1" "$out/$1.tar.gz"
+    "$python/python" bindings/packaging/archive.py tar "$scratch/$1" "$out/$1.tar.gz"
 }
 
 # The name of each test hook ends in `_for_test` or `ForTest`. AWS-LC has names in `_for_testing`.
@@ -74,8 +74,8 @@ stage() { # FILE FOLDER
 add_notices "$scratch/node"
 command=${HOST_COMMAND:-$1/fencelock}
 for built in "$@"; do
-    # shellcheck source=bindings/platform.sh
-    source bindings/platform.sh "$built"
+    # shellcheck source=bindings/packaging/platform.sh
+    source bindings/packaging/platform.sh "$built"
     echo "== $platform"
     for file in "$built"/*fencelock*; do
         [[ $file == *.d || $file == *.rlib || $file == *.pdb ]] || reject_test_hooks "$file"
@@ -113,7 +113,7 @@ cp bindings/java/fencelock/pom.xml "$out/fencelock-$version.pom"
 cp bindings/java/spring-boot-starter/pom.xml "$out/fencelock-spring-boot-starter-$version.pom"
 add_notices "$scratch/java/META-INF"
 jar=fencelock-$version.jar
-"$python/python" bindings/archive.py jar "$scratch/java" "$out/$jar" "bindings/java/fencelock/target/$jar"
+"$python/python" bindings/packaging/archive.py jar "$scratch/java" "$out/$jar" "bindings/java/fencelock/target/$jar"
 
 # `make uniffi` has compiled the classes. They are the same for every build of the library.
 if [[ -d $scratch/kotlin ]]; then
@@ -121,13 +121,13 @@ if [[ -d $scratch/kotlin ]]; then
     cp bindings/java/kotlin/target/fencelock-kotlin-"$version"*.jar "$out/"
     add_notices "$scratch/kotlin/META-INF"
     jar=fencelock-kotlin-$version.jar
-    "$python/python" bindings/archive.py jar "$scratch/kotlin" "$out/$jar" "bindings/java/kotlin/target/$jar"
+    "$python/python" bindings/packaging/archive.py jar "$scratch/kotlin" "$out/$jar" "bindings/java/kotlin/target/$jar"
     cp bindings/java/kotlin/pom.xml "$out/${jar%.jar}.pom"
     # Maven Central requires this jar, and accepts a README in it. IDEs read Kotlin's comments from the sources.
     stage bindings/java/README.md "$scratch/javadoc"
-    "$python/python" bindings/archive.py jar "$scratch/javadoc" "$out/${jar%.jar}-javadoc.jar"
+    "$python/python" bindings/packaging/archive.py jar "$scratch/javadoc" "$out/${jar%.jar}-javadoc.jar"
 fi
-"$python/python" bindings/release.py bundle "$out"
+"$python/python" bindings/packaging/release.py bundle "$out"
 
 crates=(fencelock fencelock-shared fencelock-metrics fencelock-cli)
 cargo package --locked --allow-dirty --no-verify "${crates[@]/#/--package=}"

@@ -1,6 +1,6 @@
 # Describes the platform of a cargo build, in the names that each language uses.
 #
-# usage: source bindings/platform.sh BUILT    (such as target/debug or target/TARGET/release)
+# usage: source bindings/packaging/platform.sh BUILT    (such as target/debug or target/TARGET/release)
 # shellcheck shell=bash disable=SC2034
 
 target=$(basename "$(dirname "$1")")
