@@ -17,7 +17,10 @@ TAG = f"v{version}"
 OWNER = ["https://example.com/ada/fencelock", "Ada <O'Neil> & Co", "ada@example.com"]
 TARGETS = re.findall(r"target: (\S+) }", (ROOT / ".github/workflows/packages.yml").read_text())
 NATIVE = [target for target in TARGETS if not target.startswith("wasm")]
-NAMES = ". bindings/packaging/platform.sh $0/x; echo $platform $node_platform $(library %s) $jna_platform"
+NAMES = (
+    ". bindings/packaging/platform.sh $0/x; "
+    "echo $platform $node_platform $(library %s) $jna_platform"
+)
 WHEELS = {
     "unknown-linux-gnu": "manylinux_2_17_{0}.manylinux2014_{0}",
     "unknown-linux-musl": "musllinux_1_2_{0}",
