@@ -90,7 +90,7 @@ java: tools-rust tools-java ## build the jars, native library included, and inst
 	$(MVN) $(MVN_GOAL) -DskipTests -Dcargo.profile=$(PROFILE) $(LOCKED:%=-Dcargo.flags=%)
 
 # The generator reads the library's symbols, so the library is only stripped afterwards.
-uniffi: tools-java uniffi-generator ## build the Kotlin jar and install it in your local Maven repository
+uniffi: tools-rust tools-java uniffi-generator ## build the Kotlin jar and install it in your local Maven repository
 	cargo rustc --profile $(PROFILE) $(LOCKED) -p fencelock-uniffi --lib -- -C strip=none
 	bindings/uniffi/generate.sh $(BUILD_OUT)
 	$(MVN) -Pkotlin -pl kotlin -am $(MVN_GOAL) -Dmaven.test.skip=true
@@ -121,7 +121,7 @@ cli: tools-rust ## build the command and install it in PREFIX, with manual and c
 # The platforms of `make dist`, beginning with this machine's. bindings/packaging/build.sh describes them.
 TARGETS = $(shell rustc -vV | sed -n 's/^host: //p') wasm32-wasip2
 dist: export PATH := $(VENV):$(PATH)
-dist: tools-node .venv/.zig dev-uniffi ## the packages to publish, with checksums and sizes, below target/packages
+dist: tools-rust tools-node .venv/.zig dev-uniffi ## the packages to publish, with checksums and sizes, below target/packages
 	$(call cargo-tool,cargo-cyclonedx,0.5.9)
 	$(call cargo-tool,cargo-bundle-licenses,5.0.0)
 	$(if $(BUILT),,for target in $(TARGETS); do bindings/packaging/build.sh $$target $(PROFILE); done)

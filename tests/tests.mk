@@ -58,11 +58,13 @@ TESTS := $(filter-out $(WITHOUT:%=test-%) $(if $(NO_JAVA),test-spring) $(NO_SERV
 # Runs two steps at a time, and continues after a failure. Builds come first, or they would slow the tests.
 steps:
 	@rm -rf target/test-logs && mkdir -p $(LOGS) && echo "each step writes its output to $(LOGS)/STEP.log"
+	@echo "the first step compiles for several minutes, unless an earlier run has built the same code"
 	@for stage in "$(SETUP:%=logged-%)" "$(BUILDS:%=logged-%)" "$(TESTS:%=logged-%)"; do \
 		$(MAKE) -j2 BUILT=yes $$stage; done
 	@tests/scripts/summary.py $(WITHOUT:%=--without=%) $(LOGS) $(SETUP) $(BUILDS) $(TESTS)
 
 logged-%:
+	@printf 'make %-17s started\n' $*
 	@result=FAILED; $(MAKE) -j1 $* >$(LOGS)/$*.log 2>&1 </dev/null && result=ok && touch $(LOGS)/$*.ok; \
 		printf 'make %-17s %s after %s s\n' $* $$result $$SECONDS
 

@@ -20,6 +20,7 @@ CARGO_RESULT = re.compile(r"^test result: \w+\. (\d+) passed; (\d+) failed; (\d+
 CARGO_FAILURE = re.compile(r"^---- ([^\n]+?) ----$(.*?)(?=^---- |^failures:$|\Z)", re.M | re.S)
 JAVA_FRAME = re.compile(r"^\s+at .+\)\n", re.M)
 OUTCOMES = ["passed", "failed", "skipped"]
+WHY_SKIPPED = "slow tests, which `make test-all` runs, and cases for other languages or versions"
 MAX_FAILURES_SHOWN, MAX_LINES_SHOWN = 10, 30
 
 # The name and the output of each failure.
@@ -87,6 +88,8 @@ def main() -> int:
     for name, count in counts.items():
         if count.total():
             print(f"{name:<18}", *(f"{count[outcome]:>8}" for outcome in OUTCOMES))
+    if total["skipped"]:
+        print(f"\n{total['skipped']} skipped: {WHY_SKIPPED}")
     for group in options.without:
         print(f"\nSKIPPED {group}: `make tools-{group}` names the missing tools")
         if group == "java":

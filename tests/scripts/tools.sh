@@ -8,7 +8,8 @@
 #
 # A tool on PATH is used as it is. For root on Debian, apt installs the others. Otherwise they come
 # from conda-forge, and stay below target/tools. Debian's packages of most servers would enable a
-# system service, so apt never installs those servers.
+# system service, so apt never installs those servers. On macOS, this script only names the missing
+# tools of a group, because the packages below are chosen and tested for Linux.
 set -euo pipefail
 cd -P "$(dirname "$0")/../.."
 tools=$PWD/target/tools
@@ -211,8 +212,15 @@ elif [[ $1 == zookeeper-jars ]]; then
     exit
 fi
 
+system=$(uname -s)
+# macOS 27 can't load the libraries that an older Rust has stripped: rust-lang/rust#157750.
+if [[ $system == Darwin ]] && at_least 27.0 sw_vers -productVersion; then
+    rust=1.98
+fi
+
 groups=$*
-if [[ $(action=complaint table) ]]; then
+missing=$(action=complaint table)
+if [[ $missing && $system != Darwin ]]; then
     debian=$(action=debian_packages table)
     if [[ $debian ]] && ((EUID == 0)) && on_path apt-get 2>/dev/null; then
         apt_install "$debian" || true
@@ -220,9 +228,9 @@ if [[ $(action=complaint table) ]]; then
     action=from_conda_forge table
     action=unpack_from_debian table
     missing=$(action=complaint table)
-    if [[ $missing ]]; then
-        echo "$missing"
-        exit 1
-    fi
+fi
+if [[ $missing ]]; then
+    echo "$missing"
+    exit 1
 fi
 [[ " $groups " != *" zookeeper "* ]] || fetch_zookeeper "$tools/zookeeper"

@@ -72,7 +72,9 @@ def test_an_installation_gets_its_prefix_as_one_argument(tmp_path: Path, prefix:
     assert f"[{folder}/target/release][{folder}/my tools]" in output
 
 
-@pytest.mark.parametrize("command", [["bindings/dist.sh"], ["tests/scripts/tools.sh", "conda"]])
+@pytest.mark.parametrize(
+    "command", [["bindings/packaging/dist.sh"], ["tests/scripts/tools.sh", "conda"]]
+)
 def test_a_script_replaces_no_folder_outside_target(tmp_path: Path, command: list[str]) -> None:
     script(tmp_path / "thesis", "")
     status, output = run(ROOT, *command, tmp_path, "nothing")
@@ -100,3 +102,68 @@ def test_a_missing_server_is_named_and_only_fails_ci(tmp_path: Path, server: str
     assert f"SKIPPED {server}" in output
     assert f"\n1 passed, {1 if ci else 0} failed\n" in output
     assert bool(status) == bool(ci)
+
+
+def on_a_mac(folder: Path, macos: str, rust: str | None) -> dict[str, str]:
+    """Makes a clone with the real tools.sh. Each program that could fetch only leaves a trace."""
+    clone(folder)
+    for name in ("Cargo.toml", "tests/scripts/tools.sh"):
+        shutil.copy(ROOT / name, folder / name)
+    stubs = {
+        "uname": "echo Darwin",
+        "sw_vers": f"echo {macos}",
+        "cargo": f"echo cargo {rust}" if rust else "exit 127",
+        **dict.fromkeys(["cc", "javac", "node"], ""),
+        **dict.fromkeys(["apt-get", "micromamba"], f"touch {folder}/fetched"),
+        "python3": f'[ "$1" != -m ] || touch {folder}/fetched',
+    }
+    for name, code in stubs.items():
+        script(folder / "bin" / name, code)
+    return {"PATH": f"{folder}/bin:{os.environ['PATH']}"}
+
+
+@pytest.mark.parametrize("target", ["demo", "python", "node", "java", "uniffi", "cli", "dist"])
+def test_a_mac_without_rust_fetches_nothing_and_names_rustup(tmp_path: Path, target: str) -> None:
+    status, output = run(tmp_path, "make", target, **on_a_mac(tmp_path, "15.7", rust=None))
+    assert status and "with rustup" in output, output
+    assert not (tmp_path / "fetched").exists()
+
+
+@pytest.mark.parametrize(
+    ("macos", "rust", "needed"),
+    [
+        ("26.1", "1.94.1", "1.95"),
+        ("26.1", "1.95.0", None),
+        ("27.0", "1.97.1", "1.98"),
+        ("27.0", "1.98.0", None),
+    ],
+)
+def test_a_mac_needs_a_rust_whose_libraries_it_can_load(
+    tmp_path: Path, macos: str, rust: str, needed: str | None
+) -> None:
+    status, output = run(tmp_path, "make", "tools-rust", **on_a_mac(tmp_path, macos, rust))
+    assert re.findall(r"install Rust (\S+) or later", output) == ([needed] if needed else [])
+    assert bool(status) == bool(needed)
+    assert not (tmp_path / "fetched").exists()
+
+
+def test_a_step_is_announced_while_it_runs(tmp_path: Path) -> None:
+    folder = clone(tmp_path)
+    with (folder / "Makefile").open("a") as makefile:
+        makefile.write("one:\n\t@cp output during\n")
+    run(folder, "sh", "-c", "make test SETUP=one BUILDS=help TESTS=help >output")
+    *_, warning, step = (folder / "during").read_text().splitlines()
+    assert "compiles for several minutes" in warning
+    assert step.split() == ["make", "one", "started"]
+
+
+@pytest.mark.parametrize("skipped", [0, 3])
+def test_one_line_explains_the_skipped_tests_above_the_total(tmp_path: Path, skipped: int) -> None:
+    folder = clone(tmp_path)
+    with (folder / "Makefile").open("a") as makefile:
+        makefile.write(
+            f"one two:\n\t@echo 'test result: ok. 2 passed; 0 failed; {skipped} ignored;'\n"
+        )
+    status, output = run(folder, "make", "test", "SETUP=help", "BUILDS=help", "TESTS=one two")
+    assert status == 0 and output.endswith("\n4 passed, 0 failed\n"), output
+    assert re.findall(r"^(\d+) skipped: ", output, re.MULTILINE) == (["6"] if skipped else [])
