@@ -108,7 +108,7 @@ export interface LockOptions {
   fair?: boolean
   /** A short text that `inspect` shows; default: host, process id, language. */
   metadata?: string
-  /** The group in `stats` that counts this lock; default: the name up to its first `/`. */
+  /** The group in `stats` that counts this lock; default: the name up to its first `/` or `:`. */
   group?: string
 }
 
@@ -302,7 +302,9 @@ export class Lock {
    *
    * If the lease was lost, the call rejects with LockLostError, also if `body` threw an error that
    * has the loss among its causes, such as an AbortError from {@link Lease.signal}. After any other
-   * error of `body`, the call rejects with that error, and the loss is its last `cause`.
+   * error of `body`, the call rejects with that error, and the loss is its last `cause`. That
+   * includes the errors of libraries that drop the signal's reason, as axios does. To get
+   * LockLostError from them, add `.finally(() => lease.check())` to the call.
    *
    * If the backend doesn't reply to the release, fencelock only emits a warning, and retries in the
    * background until the deadline.
@@ -327,7 +329,7 @@ export class Lock {
    *
    * Rejects with the errors of {@link acquire}, of `body` and of your driver, and with these:
    *
-   * - LockLostError if the loss of the lease has caused the error of `body`, as in {@link using}
+   * - LockLostError if the error of `body` has the loss among its causes, as in {@link using}
    * - UnfencedError if the transaction ended or failed inside the body, or on a replica
    * - UnsupportedError if the table is missing
    * - InvalidArgumentError if the transaction could read data that is older than the lock

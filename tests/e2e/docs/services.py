@@ -18,8 +18,8 @@ import programs
 Process = subprocess.Popen[bytes]
 
 
-def wait_until(condition: Callable[[], object]) -> None:
-    end = time.monotonic() + programs.LIMIT
+def wait_until(condition: Callable[[], object], limit: float = programs.LIMIT) -> None:
+    end = time.monotonic() + limit
     while not condition():
         assert time.monotonic() < end, "the expected state never came"
         time.sleep(0.01)
@@ -27,6 +27,7 @@ def wait_until(condition: Callable[[], object]) -> None:
 
 def with_ttl(code: str, ttl: int) -> str:
     """Returns the code with another ttl for all of its locks, in the unit of its language."""
+    code = re.sub(r"(\.lock\('[^']*')\)", rf"\1, {{ ttl: {ttl} }})", code)
     return re.sub(r'(\.lock\(f?"[^"]*")(, ttl=[\d.]+)?', rf"\1, ttl={ttl}", code)
 
 

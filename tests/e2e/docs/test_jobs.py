@@ -8,7 +8,7 @@ from collections.abc import Callable
 import pages
 import programs
 import pytest
-from services import Process, Service, wait_until
+from services import Process, Service, wait_until, with_ttl
 
 pytestmark = pytest.mark.slow
 
@@ -45,6 +45,7 @@ process.on('SIGTERM', () => setImmediate(report, 'closed'))
 def campaign(request: pytest.FixtureRequest, service: Service) -> Callable[[], Process]:
     """Returns a function that starts one more instance of the leader loop."""
     code = pages.code(JOBS, request.param, "Leader election")
+    code = with_ttl(code, 10_000 if request.param == "js" else 10)
     programs.link_node_package(service.folder)
 
     def start() -> Process:
@@ -116,27 +117,52 @@ def test_a_leader_that_loses_its_lock_stops_and_campaigns_again(
     service.wait_for("begin", pieces + 1)
 
 
-NODE_UNTIL_ABORTED = """
+NODE_WITH_WORK = """
 import './steps.mjs'
+import { once } from 'node:events'
 
 globalThis.takeOneUnit = async ({ signal }) => {
-  const { setTimeout } = await import('node:timers/promises')
   report('begin')
-  await setTimeout(600_000, null, { signal })
+  WORK
 }
 """
+# Node's own functions name the signal's reason as the cause of their error, but axios doesn't.
+UNTIL_ABORTED = {
+    "keeps the reason": "await sleep(600_000, null, { signal })",
+    "drops the reason": """
+        setTimeout(() => {}, 600_000) // stands for the open request
+        await once(signal, 'abort')
+        throw new Error('canceled')
+    """,
+}
 
 
-def test_a_node_leader_campaigns_again_after_the_loss_has_aborted_its_work(
-    service: Service,
-) -> None:
+def start_node_leader(service: Service, work: str) -> Process:
     programs.link_node_package(service.folder)
-    service.write("page.mjs", NODE_UNTIL_ABORTED, pages.code(JOBS, "js", "Leader election"))
-    leader = service.start("node", "page.mjs")
+    loop = with_ttl(pages.code(JOBS, "js", "Leader election"), 6_000)
+    service.write("page.mjs", NODE_WITH_WORK.replace("WORK", work), loop)
+    return service.start("node", "page.mjs")
+
+
+@pytest.mark.parametrize("library", UNTIL_ABORTED)
+def test_a_node_leader_campaigns_again_after_the_loss_has_aborted_its_work(
+    service: Service, library: str
+) -> None:
+    leader = start_node_leader(service, UNTIL_ABORTED[library])
     service.wait_for("begin")
     service.rival.force_release(LEADER)
     wait_until(lambda: leader.poll() is not None or len(service.events("begin")) == 2)
     assert leader.poll() is None
+
+
+def test_an_error_of_its_work_ends_a_node_leader(
+    service: Service, capfd: pytest.CaptureFixture[str]
+) -> None:
+    leader = start_node_leader(service, "throw new RangeError('no such unit')")
+    assert leader.wait(programs.LIMIT) == 1
+    assert "RangeError: no such unit" in capfd.readouterr().err
+    assert service.events("begin") == ["begin"]
+    assert service.state(LEADER) == "free"
 
 
 def test_a_follower_outlasts_an_outage(service: Service, campaign: Callable[[], Process]) -> None:
@@ -178,6 +204,12 @@ def test_g13_a_job_of_apscheduler_keeps_its_lock_and_ends_after_term(service: Se
     assert server.wait(programs.LIMIT) == 143
     assert service.events("begin", "end") == ["begin", "end"]
     assert service.state("nightly") == "cooldown"
+
+
+def test_the_min_hold_of_each_recipe_suits_a_job_that_runs_every_minute() -> None:
+    holds = re.findall(r'min[-_H]h?old(?: = "|=| )(\d+)([a-z]*)', pages.text(JOBS))
+    seconds = [int(number) * {"": 1, "s": 1, "m": 60}[unit] for number, unit in holds]
+    assert len(seconds) >= 5 and max(seconds) <= 30
 
 
 def test_no_server_repeats_a_short_job_that_term_has_interrupted(service: Service) -> None:

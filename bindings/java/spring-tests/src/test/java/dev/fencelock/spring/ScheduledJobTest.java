@@ -105,7 +105,7 @@ public class ScheduledJobTest {
     @Tag("slow")
     void maxHoldStopsTheJobAfterItsBatch() throws Exception {
         String recipe = Release.replace(
-                recipe(Scheduled.CRON_DISABLED), "minHold = \"1m\", maxHold = \"1h\"", "maxHold = \"2s\"");
+                recipe(Scheduled.CRON_DISABLED), "minHold = \"30s\", maxHold = \"1h\"", "maxHold = \"2s\"");
         try (App app = appWith(recipe).start()) {
             batch = () -> {
                 Race.await("maxHold", () -> app.other().inspect("nightly").state() == State.FREE);
