@@ -21,6 +21,12 @@ FENCELOCK = programs.INSTALLED / "bin" / "fencelock"
 SKIPPED = 99
 # A script that dies of TERM at once, while its worker continues until its input ends.
 JOB = """sh -c 'trap "echo TERM; cat; exit" TERM; echo working; while :; do sleep 0.02; done'; :"""
+# A worker that finishes when its input ends. As in deploy.md, a second TERM kills it.
+WORKER = """
+process.once('SIGTERM', () => console.log('TERM'))
+process.stdin.on('end', () => console.log('finished')).resume()
+console.log('working')
+"""
 
 
 class Recipe:
@@ -84,7 +90,7 @@ def recipe(scheduler: str) -> Iterator[Recipe]:
 
 @pytest.mark.parametrize("scheduler", ["cron", "systemd"])
 @pytest.mark.parametrize("code", [0, 3])
-def test_a_second_run_in_the_same_minute_is_skipped_and_says_so(recipe: Recipe, code: int) -> None:
+def test_a_second_run_within_min_hold_is_skipped_and_says_so(recipe: Recipe, code: int) -> None:
     assert end(recipe.start(f"echo ran; exit {code}")) == (code, "ran")
     assert end(recipe.start("echo ran")) == (SKIPPED, "")
 
@@ -107,6 +113,22 @@ def test_g13_a_job_keeps_the_lock_while_it_winds_down(
     assert recipe.inspect()["state"] == "held"
     assert end(job) == (143, "")
     assert recipe.inspect()["state"] != "held"
+
+
+@pytest.mark.parametrize("scheduler", ["cron"])
+@pytest.mark.parametrize("launcher", ["exec {worker}", "{worker} <&3 & pid=$!; {trap}; wait $pid"])
+def test_g13_a_script_that_follows_the_advice_lets_its_worker_finish(
+    recipe: Recipe, launcher: str
+) -> None:
+    (trap,) = re.findall(r"`(trap '.*?)`", pages.text("bindings/cli/README.md"))
+    worker = shlex.join(["node", "-e", WORKER])
+    job = recipe.start("exec 3<&0; " + launcher.format(worker=worker, trap=trap))
+    assert line(job) == "working"
+    job.terminate()
+    assert line(job) == "TERM"
+    with pytest.raises(subprocess.TimeoutExpired):
+        job.wait(0.5)
+    assert end(job)[1] == "finished"
 
 
 @pytest.mark.parametrize("scheduler", ["kubernetes"])
