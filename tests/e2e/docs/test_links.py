@@ -1,5 +1,6 @@
 """The files, headings and tests that a page refers to exist."""
 
+import html
 import re
 import subprocess
 
@@ -32,6 +33,12 @@ def test_links_lead_somewhere(page: str) -> None:
             if anchor not in pages.anchors(name):
                 wrong.append(f"{target}: no such heading; there are {sorted(pages.anchors(name))}")
     assert not wrong
+
+
+def test_the_picture_of_top_has_the_current_footer() -> None:
+    (footer,) = re.findall(r'"(q quit.*?)"', (pages.ROOT / "bindings/cli/src/top.rs").read_text())
+    picture = html.unescape((pages.ROOT / "core/docs/top.svg").read_text())
+    assert footer in picture.replace("\N{NO-BREAK SPACE}", " "), "run `make pictures`"
 
 
 def test_the_tests_that_pages_name_exist() -> None:
