@@ -20,7 +20,7 @@ CARGO_RESULT = re.compile(r"^test result: \w+\. (\d+) passed; (\d+) failed; (\d+
 CARGO_FAILURE = re.compile(r"^---- ([^\n]+?) ----$(.*?)(?=^---- |^failures:$|\Z)", re.M | re.S)
 JAVA_FRAME = re.compile(r"^\s+at .+\)\n", re.M)
 OUTCOMES = ["passed", "failed", "skipped"]
-WHY_SKIPPED = "slow tests, which `make test-all` runs, and cases for other languages or versions"
+WHY_SKIPPED = "cases for other languages or versions, and in the quick tier also Node's slow tests"
 MAX_FAILURES_SHOWN, MAX_LINES_SHOWN = 10, 30
 
 # The name and the output of each failure.
