@@ -67,7 +67,7 @@ async fn g10_a_directory_of_another_user_is_rejected() {
     // Only root can give a directory away. Other users test with a directory that belongs to root.
     let path = match std::os::unix::fs::chown(&theirs, Some(12_345), Some(12_345)) {
         Ok(()) => theirs,
-        Err(_) => "/root".into(),
+        Err(_) => "/usr".into(),
     };
     let error = Client::connect(&format!("file://{}", path.display())).await.unwrap_err();
     assert_eq!(error.kind().code(), "INVALID_ARGUMENT", "{error}");
