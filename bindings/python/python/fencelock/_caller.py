@@ -22,11 +22,8 @@ def current_owner() -> object:
     loop = asyncio._get_running_loop()
     task = None if loop is None else asyncio.current_task(loop)
     owner = task or _greenlet()
-    return current_thread() if owner is None else owner
-
-
-def current_thread() -> object:
-    """Returns an object that identifies this thread, and is collected when the thread ends."""
+    if owner is not None:
+        return owner
     return vars(_this_thread).setdefault("identity", _ThreadIdentity())
 
 

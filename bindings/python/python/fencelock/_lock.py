@@ -21,7 +21,6 @@ from ._exit_guard import guarded_exit, pending_exit
 from ._hold import DETACHED, Hold, Owned
 from ._info import LockInfo, from_json
 from ._lease import Lease, wait_for_lease
-from ._task_leases import TaskLeases
 from ._template import NameTemplate
 from ._transactional import Transactional
 from ._wait import LOCK_TIMEOUT, Timeout, wait
@@ -77,7 +76,6 @@ class Lock(Transactional):
         # The open blocks, each with the task or thread that entered it. Two threads that share a
         # lock object must never release each other's lease.
         self._open: list[tuple[object, Lease]] = []
-        self._task_leases = TaskLeases(self._name)
 
     @property
     def name(self) -> str:
@@ -115,18 +113,11 @@ class Lock(Transactional):
         blocks the event loop, and raises InvalidArgument instead of waiting for a task of that
         loop.
         """
-        owner = self._acquirer()
         check_option_names("acquire", unknown)
-        timeout = self._check_timeout(blocking, timeout)
+        owner, timeout = current_owner(), self._check_timeout(blocking, timeout)
         if blocking is False:
             return self.try_acquire() or False
         return self._reenter(owner) or self._wait(owner, timeout)
-
-    def _acquirer(self) -> object:
-        """Returns the current task or thread, and records that it tries to acquire the lock."""
-        owner = current_owner()
-        self._task_leases.acquirers.add(owner)
-        return owner
 
     def _wait(self, owner: object, timeout: Timeout) -> Lease:
         call = self._acquire_call(timeout)
@@ -160,9 +151,8 @@ class Lock(Transactional):
 
         It never blocks the loop, and a cancelled call leaves nothing behind.
         """
-        owner = self._acquirer()
         check_option_names("acquire_async", unknown)
-        timeout = self._check_timeout(blocking, timeout)
+        owner, timeout = current_owner(), self._check_timeout(blocking, timeout)
         if blocking is False:
             return self._try_acquire_async(owner, False)
         return self._acquire_async(owner, timeout)
@@ -194,7 +184,7 @@ class Lock(Transactional):
 
         It never queues, and raises the same errors as ``acquire``, except LockTimeout.
         """
-        owner = self._acquirer()
+        owner = current_owner()
         if self._is_upgrade(self._latest_hold(owner)):
             return None
         return self._reenter(owner) or wait_for_lease(
@@ -203,7 +193,7 @@ class Lock(Transactional):
 
     def try_acquire_async(self) -> Coroutine[Any, Any, Lease | None]:
         """``try_acquire`` for asyncio. Cancel-safe. The owner is the task that calls it."""
-        return self._try_acquire_async(self._acquirer(), None)
+        return self._try_acquire_async(current_owner(), None)
 
     async def _try_acquire_async(self, owner: object, busy: Result) -> Lease | Result:
         if self._is_upgrade(self._latest_hold(owner)):
@@ -233,8 +223,6 @@ class Lock(Transactional):
         else:
             lease = Lease(native, self._client, self._limit)
         owned[self._name] = [*leases, lease]
-        if self._limit == 1:
-            self._task_leases.add(owner, lease)
         return lease
 
     def _reenter(self, owner: object) -> Hold | None:
@@ -276,12 +264,9 @@ class Lock(Transactional):
     def release(self) -> None:
         """Undoes the latest acquire of the current task or thread.
 
-        It also releases the lease of a task that has ended, such as an earlier cell of a notebook.
-        That must be the only lease of this object, exclusive, outside a block and from this thread,
-        and the caller must never have tried to acquire the lock.
-
-        Otherwise it raises NotOwner, a RuntimeError, so use the lease to release from another task
-        or thread. The other errors are those of ``Lease.release``.
+        Any other caller gets NotOwner, a RuntimeError, and the lock stays held. To release from
+        another task or thread, keep the lease and call ``lease.release()``. The other errors are
+        those of ``Lease.release``.
         """
         self._lease_to_release().release()
 
@@ -292,21 +277,14 @@ class Lock(Transactional):
     def _lease_to_release(self) -> Lease:
         leases = self._unreleased(current_owner())
         if not leases:
-            if lease := self._lease_of_ended_task():
-                return lease
             raise NotOwner(
                 f'lock "{self._name}": this task or thread does not hold it through this object. '
-                "To release it elsewhere, keep the result of acquire(), and call its release()"
+                "A notebook's cell, or a helper under wait_for, gather or shield, can be another "
+                "task, so write `lease = lock.acquire()` and `lease.release()`. If the lease is "
+                "gone and its work has ended, call `client.force_release(name)`"
             )
         leases[-1]._released_depth = len(leases)
         return leases[-1]
-
-    def _lease_of_ended_task(self) -> Lease | None:
-        # `keyrefs` makes a copy, because other threads may change the table meanwhile.
-        owners = [owner for ref in self._leases.keyrefs() if (owner := ref()) is not None]
-        others = [lease for owner in owners for lease in self._unreleased(owner)]
-        lease = None if self._open else self._task_leases.releasable(current_owner(), others)
-        return None if isinstance(lease, Hold) and len(lease._open_holds()) > 1 else lease
 
     def locked(self) -> bool:
         """Returns True unless the lock is free. The result may be out of date when you read it."""
