@@ -101,7 +101,8 @@ def end(server: "subprocess.Popen[bytes]") -> None:
     try:
         assert server.wait(60) in (0, -signal.SIGTERM)
     finally:
-        with contextlib.suppress(ProcessLookupError):
+        # macOS rejects a signal to a group that only has zombies.
+        with contextlib.suppress(ProcessLookupError, PermissionError):
             os.killpg(server.pid, signal.SIGKILL)
 
 
