@@ -8,7 +8,8 @@ set -euo pipefail
 packages=$(cd "$1" && pwd) platform=$2
 root=$(cd "$(dirname "$0")/../.." && pwd)
 work=$(mktemp -d)
-trap 'cd / && rm -rf "$work"' EXIT
+# On Windows, a helper of the compiler can still have a file open.
+trap 'cd / && rm -rf "$work" || true' EXIT
 cp -R "$root"/tests/platforms/programs/* "$root"/bindings/node/tests/conformance \
     "$root"/bindings/python/tests/conformance_runner.py "$root"/tests/e2e/languages/Peer.java "$work"
 cd "$work"
