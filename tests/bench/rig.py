@@ -7,6 +7,7 @@ import socket
 import subprocess
 import sys
 import tempfile
+import time
 import timeit
 from contextlib import ExitStack
 from pathlib import Path
@@ -84,10 +85,12 @@ class Rig(ExitStack):
         primary = self.enter_context(redis.Redis.from_url(url, socket_timeout=None))
         primary.config_set("repl-diskless-sync-delay", 0)
         replica.replicaof("127.0.0.1", urlsplit(url).port)
-        # The first WAIT can succeed before the primary streams its writes.
-        for _ in range(2):
+        # WAIT can succeed while the replica's offset is still 0, at which `auto` ignores it.
+        deadline = time.monotonic() + HANG
+        while not any(int(offset) for *_, offset in primary.role()[2]):
+            assert time.monotonic() < deadline, "the replica doesn't follow"
             primary.set("in sync", 1)
-            assert primary.wait(1, HANG * 1000) == 1, "the replica doesn't follow"
+            primary.wait(1, 100)
 
     def describe(self) -> str:
         """Measures the link and the disk."""

@@ -8,8 +8,8 @@ pub enum Replicas {
     /// Makes each grant wait for one replica, if the primary has any online.
     ///
     /// A primary without replicas grants at once, so locks keep working after a failover, but a
-    /// replica that is disconnected or still loading gives no protection. Renewals and releases
-    /// never wait.
+    /// replica gives no protection while it is disconnected or loading, or in its first seconds
+    /// after it connects. Renewals and releases never wait.
     Auto,
     /// Makes each grant and each renewal wait for this many replicas, from 0 to 100.
     ///

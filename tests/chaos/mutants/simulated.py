@@ -39,6 +39,8 @@ CENTRAL = [
            "if confirmations.delegate_release()", "if false"),
     ("simulated: a grant that a failover has undone counts as released", CORE + "leases/release.rs",
            "load(Ordering::Relaxed) > 1", "load(Ordering::Relaxed) > 0"),
+    ("simulated: `replicas=auto` never waits", REDIS + "transport/replication.rs",
+           "if grant.acknowledged == 0 {", "if true {"),
     ("simulated: a quorum waits a quarter of its time after a restart", SERVICE,
            "start + wait_ms * 1000", "start + wait_ms * 250"),
     ("simulated: a server votes after a restart from a snapshot", SERVICE,

@@ -22,7 +22,7 @@
 //!
 //! | Module | Checks |
 //! |---|---|
-//! | `safety` | deadlines against the servers' expiries, limits of holders, rising tokens, true outcomes of releases |
+//! | `safety` | deadlines against the servers' expiries, limits of holders, rising tokens, grants on the replica, true outcomes of releases |
 //! | `database` | no unit is sold twice, and `transaction` reports the true result |
 //! | `liveness` | in a calm: no failure, a full ttl, prompt handovers in order |
 //! | `outages` | a short outage or a slow server loses no lease, and fails no call |

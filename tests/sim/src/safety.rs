@@ -117,6 +117,7 @@ pub(crate) fn on_grant(world: &World, id: usize, lease: &Rc<Lease>) {
     let was_binding = lease.is_held() && !world.safety.borrow().has_amnesty(&world.call(id));
     world.call(id).was_binding = was_binding;
     observe_clocks(world);
+    check_replica_has(world, id, lease);
     let (calls, mut safety) = (world.calls.borrow(), world.safety.borrow_mut());
     safety.watched.push(Watched { call: id, has_ended: false, compared_at: 0 });
     let new = &calls[id];
@@ -148,6 +149,15 @@ pub(crate) fn on_grant(world: &World, id: usize, lease: &Rc<Lease>) {
                 old.id
             );
         }
+    }
+}
+
+/// Checks that a new lease has waited for the replica. Exclusion doesn't show this for
+/// `replicas=auto`, where a failover has an amnesty because it can still lose a renewal.
+fn check_replica_has(world: &World, id: usize, lease: &Lease) {
+    let is_awaited = world.plan.waits_for_replica || world.plan.has_auto_replicas;
+    if is_awaited && let Some(arrival) = world.servers().grants_replicated_at.get(&lease.owner()) {
+        assert!(*arrival <= now(), "replication: #{id} is granted before the replica has it");
     }
 }
 

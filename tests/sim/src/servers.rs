@@ -1,7 +1,7 @@
 //! The servers of a history: their connections, clocks, restarts and replication.
 
 use std::cell::RefCell;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -21,6 +21,11 @@ pub(crate) struct Servers {
     pub(crate) primary: usize,
     /// The stream from the primary to its replica, while it has one.
     pub(crate) replication: Option<Replication>,
+    /// The replication offset, which rises with each write.
+    offset: u64,
+    /// The time at which the replica has the first grant of each owner id. It is zero for a server
+    /// without a replica.
+    pub(crate) grants_replicated_at: BTreeMap<String, Time>,
     pub(crate) request_count: u64,
 }
 
@@ -39,10 +44,13 @@ pub(crate) struct Node {
     subscribers: Vec<(String, Pipe)>,
 }
 
-/// The states of the primary that are on their way to the replica, with their times of arrival.
+/// The stream from the primary to its replica.
 #[derive(Default)]
 pub(crate) struct Replication {
-    states: VecDeque<(Time, Data)>,
+    /// The states that are on their way, each with its time of arrival and its offset.
+    states: VecDeque<(Time, u64, Data)>,
+    /// The offset of the state that the replica has.
+    acknowledged: u64,
     pub(crate) stalled_until: Time,
 }
 
@@ -91,7 +99,14 @@ impl Servers {
             subscribers: Vec::new(),
         };
         let nodes = (0..plan.servers).map(new_node).collect();
-        let mut servers = Servers { nodes, primary: 0, replication: None, request_count: 0 };
+        let mut servers = Servers {
+            nodes,
+            primary: 0,
+            replication: None,
+            offset: 1,
+            grants_replicated_at: BTreeMap::new(),
+            request_count: 0,
+        };
         if plan.topology == Topology::Sentinel {
             servers.attach_replica();
         }
@@ -113,7 +128,7 @@ impl Servers {
     pub(crate) fn attach_replica(&mut self) {
         self.nodes[1 - self.primary].redis.is_replica = true;
         self.nodes[1 - self.primary].redis.data = self.nodes[self.primary].redis.data.clone();
-        self.replication = Some(Replication::default());
+        self.replication = Some(Replication { acknowledged: self.offset, ..Default::default() });
     }
 
     /// Makes the replica the primary. The old primary doesn't know, and still accepts writes.
@@ -138,17 +153,32 @@ impl Servers {
         let Some(replication) = self.replication.as_mut().filter(|_| index == self.primary) else {
             return Time::ZERO;
         };
-        let previous = replication.states.back().map_or(Time::ZERO, |(arrival, _)| *arrival);
+        let previous = replication.states.back().map_or(Time::ZERO, |(arrival, ..)| *arrival);
         let arrival = (now() + up_to(delay)).max(previous).max(replication.stalled_until);
-        replication.states.push_back((arrival, self.nodes[index].redis.data.clone()));
+        self.offset += 1;
+        replication.states.push_back((arrival, self.offset, self.nodes[index].redis.data.clone()));
         arrival
     }
 
     fn apply_replicated_states(&mut self) {
-        let Some(Replication { states, .. }) = &mut self.replication else { return };
-        while let Some((_, data)) = states.pop_front_if(|(arrival, _)| *arrival <= now()) {
+        let Some(Replication { states, acknowledged, .. }) = &mut self.replication else { return };
+        while let Some((_, offset, data)) = states.pop_front_if(|state| state.0 <= now()) {
+            *acknowledged = offset;
             self.nodes[1 - self.primary].redis.data = data;
         }
+    }
+
+    fn reply_to_role(&mut self, index: usize) -> Frame {
+        if self.nodes[index].redis.is_replica {
+            return Frame::texts(["slave"]);
+        }
+        self.apply_replicated_states();
+        let replication = self.replication.iter().filter(|_| index == self.primary);
+        let replicas = replication
+            .map(|it| Frame::texts(["replica", "6379", &it.acknowledged.to_string()]))
+            .collect();
+        let offset = Frame::Integer(self.offset as i64);
+        Frame::Array(vec![Frame::Text("master".into()), offset, Frame::Array(replicas)])
     }
 
     fn has_replica(&self, index: usize) -> bool {
@@ -213,18 +243,12 @@ fn execute(
 ) -> Frame {
     let mut servers = world.servers();
     servers.request_count += 1;
-    // Like a replication offset, this count rises with each write.
-    let offset = Frame::Integer(servers.request_count as i64);
-    let replicas = vec![Frame::texts(["replica", "6379", "0"]); servers.has_replica(index).into()];
     let node = &mut servers.nodes[index];
     let text = |text: &str| Frame::Text(text.into());
     match request[0].as_str() {
         "AUTH" => return Frame::Status("OK".into()),
         "SENTINEL" => return Frame::texts([format!("s{}", node.named_primary), "6379".into()]),
-        "ROLE" if node.redis.is_replica => return Frame::texts(["slave"]),
-        "ROLE" => {
-            return Frame::Array(vec![text("master"), offset, Frame::Array(replicas)]);
-        }
+        "ROLE" => return servers.reply_to_role(index),
         "SUBSCRIBE" if node.redis.denied_command != Some("SUBSCRIBE") => {
             node.subscribers.retain(|(_, pipe)| !pipe.is_closed() && pipe != connection);
             node.subscribers.push((request[1].clone(), connection.clone()));
@@ -249,6 +273,21 @@ fn execute(
             node.snapshots.push(node.redis.data.clone());
         }
         *replicated_at = servers.replicate(index, world.plan.round_trip);
+        if let Some(owner) = granted_owner(request, &reply) {
+            let first = servers.grants_replicated_at.entry(owner.into()).or_insert(Time::MAX);
+            *first = (*first).min(*replicated_at);
+        }
     }
     reply
+}
+
+/// Returns the owner id of an acquire, if the reply grants it the lock.
+fn granted_owner<'a>(request: &'a [String], reply: &Frame) -> Option<&'a str> {
+    let is_grant = match reply {
+        Frame::Text(token) => token.parse::<u64>().is_ok(),
+        Frame::Array(reply) => reply.first() == Some(&Frame::Text("granted".into())),
+        _ => false,
+    };
+    let owner = request.iter().find_map(|word| word.strip_prefix("fl1:")?.split(':').next());
+    owner.filter(|_| is_grant)
 }

@@ -125,6 +125,11 @@ async fn acquire_while_the_replica_loads(url: &str, primary: &RedisServer) {
     assert!(primary.query::<String>(&["INFO", "replication"]).contains("online,offset=0,"));
 }
 
+/// Many small keys, a few large ones, and a few small ones: their number, their size, and the
+/// microseconds in which a replica loads one.
+const DATASETS: [(u32, usize, &str); 3] =
+    [(2_000, 1, "100000"), (100, 20_000, "2000000"), (100, 1, "2000000")];
+
 fn fill(primary: &RedisServer, keys: u32, value: &str) {
     let pairs: Vec<_> = (0..keys).map(|n| (format!("cache:{n}"), value)).collect();
     redis::cmd("MSET").arg(pairs).exec(&mut primary.blocking_connection()).unwrap();
@@ -132,9 +137,7 @@ fn fill(primary: &RedisServer, keys: u32, value: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn g4_under_sentinel_locks_continue_while_the_old_primary_reloads() {
-    // Many small keys, a few large ones, and a few small ones.
-    for (keys, size, delay) in [(2_000, 1, "100000"), (100, 20_000, "2000000"), (100, 1, "2000000")]
-    {
+    for (keys, size, delay) in DATASETS {
         let mut service = RedisSentinel::start(1);
         fill(&service.servers[0], keys, &"x".repeat(size));
         wait_for_replica(&service.servers[0]);
@@ -155,30 +158,29 @@ async fn g4_under_sentinel_locks_continue_while_the_old_primary_reloads() {
 /// The primary's offset only starts to count with its first replica.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn g4_locks_continue_while_the_first_replica_loads() {
-    let primary = RedisServer::start_with(&["--repl-diskless-sync-delay", "0"]);
-    fill(&primary, 2_000, "x");
-    let port = primary.port().to_string();
-    let replica = RedisServer::start_with(&["--key-load-delay", "100000"]);
-    replica.query::<()>(&["REPLICAOF", "127.0.0.1", &port]);
-    acquire_while_the_replica_loads(&primary.url(), &primary).await;
+    for (keys, size, delay) in DATASETS {
+        let primary = RedisServer::start_with(&["--repl-diskless-sync-delay", "0"]);
+        fill(&primary, keys, &"x".repeat(size));
+        primary.query::<()>(&["ACL", "SETUSER", "locks", "on", ">secret", "~*", "&*", "+@all"]);
+        primary.query::<()>(&["ACL", "SETUSER", "locks", "-info"]);
+        let port = primary.port().to_string();
+        let replica = RedisServer::start_with(&["--key-load-delay", delay]);
+        replica.query::<()>(&["REPLICAOF", "127.0.0.1", &port]);
+        acquire_while_the_replica_loads(&primary.url(), &primary).await;
+        let without_info = primary.url().replace("//", "//locks:secret@");
+        acquire_while_the_replica_loads(&without_info, &primary).await;
+    }
 }
 
-/// Like a replica that loads, this one shows the offset 0.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g1_a_frozen_replica_of_a_new_primary_stops_grants() {
-    let arguments = ["--repl-diskless-sync-delay", "0", "--repl-ping-replica-period", "3600"];
-    let primary = RedisServer::start_with(&arguments);
-    let port = primary.port().to_string();
-    let replica = RedisServer::start_with(&["--replicaof", "127.0.0.1", &port]);
-    replica.wait_for_replication_info("master_link_status:up");
-    replica.freeze();
-    primary.wait_for_replication_info("state=online,offset=0,");
-    let client = connect(&primary.url()).await.unwrap();
-    let acquire = async |n: u32| {
-        lock(&client, &n.to_string(), LONG_TTL).acquire_timeout(ms(7_000)).await.unwrap_err()
-    };
-    join_all((0..20).map(acquire)).await.iter().for_each(assert_names_the_replica);
-    primary.query::<()>(&["ACL", "SETUSER", "default", "-info"]);
+async fn g1_a_frozen_replica_stops_grants_although_another_one_loads() {
+    let pair = RedisPair::start();
+    fill(&pair.primary, 100, "x");
+    let loading = RedisServer::start_with(&["--key-load-delay", "2000000"]);
+    loading.query::<()>(&["REPLICAOF", "127.0.0.1", &pair.primary.port().to_string()]);
+    pair.primary.wait_for_replication_info("state=online,offset=0,");
+    pair.replica.freeze();
+    let client = connect(&pair.primary.url()).await.unwrap();
     assert_names_the_replica(&lock(&client, "a", LONG_TTL).try_acquire().await.unwrap_err());
 }
 

@@ -14,6 +14,7 @@ pub use self::command_proxy::{Command, CommandProxy};
 pub use self::pair::RedisPair;
 pub use self::sentinel::RedisSentinel;
 pub use self::server::{RedisServer, SECOND_PORT};
+use crate::process::wait_for;
 
 /// The arguments that make a replica sync at once.
 const FAST_REPLICATION: &[&str] =
@@ -41,13 +42,24 @@ pub async fn keys(connection: &mut MultiplexedConnection) -> RedisResult<Vec<Str
     Ok(keys)
 }
 
-/// Waits until this many replicas have all data that was written to the server so far.
+/// Waits until this many replicas have all data that was written to the server so far, and count
+/// for `replicas=auto`.
 ///
-/// It writes `key` first, because WAIT covers only the writes of its own connection.
+/// It writes `key` first, so that the offset of a new primary is above 0. WAIT wouldn't do, because
+/// it can succeed while ROLE still shows a new replica with the offset 0.
 pub fn wait_for_replicas(connection: &mut Connection, key: &str, replicas: usize) {
-    let mut commands = redis::pipe();
-    commands.cmd("SET").arg(key).arg("in sync").ignore();
-    commands.cmd("WAIT").arg(replicas).arg(10_000);
-    let (acknowledged,): (usize,) = commands.query(connection).unwrap();
-    assert_eq!(acknowledged, replicas);
+    let mut write_and_read_offsets = || {
+        let mut commands = redis::pipe();
+        commands.cmd("SET").arg(key).arg("in sync").ignore();
+        // WAIT makes the replicas acknowledge at once, instead of within a second.
+        commands.cmd("WAIT").arg(replicas).arg(100).ignore().cmd("ROLE");
+        type Role = (String, u64, Vec<(String, u16, u64)>);
+        let ((_, written, online),): (Role,) = commands.query(connection).unwrap();
+        (written, Vec::from_iter(online.into_iter().map(|(_, _, offset)| offset)))
+    };
+    let written = write_and_read_offsets().0.max(1);
+    wait_for("the replicas", || {
+        let offsets = write_and_read_offsets().1;
+        (offsets.iter().filter(|offset| **offset >= written).count() >= replicas).then_some(())
+    });
 }

@@ -33,7 +33,6 @@ impl RedisPair {
     pub fn attach_replica(&self) {
         self.replica.query::<()>(&["REPLICAOF", "127.0.0.1", &self.primary.port().to_string()]);
         self.replica.wait_for_replication_info("master_link_status:up");
-        // The first acknowledgement takes longer than later ones.
         wait_for_replicas(&mut self.primary.blocking_connection(), "in sync", 1);
     }
 

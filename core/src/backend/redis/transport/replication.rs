@@ -22,18 +22,16 @@ use crate::runtime::engine::Engine;
 const WAIT_TIMEOUT_MS: u64 = 50;
 /// The time after which an unanswered WAIT stops keeping a dead connection open.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
-/// A primary is nearly empty while it has fewer keys, and has replicated fewer bytes, than this.
-const FEW_KEYS: u64 = 500;
-const FEW_BYTES: u64 = 1 << 20;
 
 /// The positions of a primary and its replicas in the replication stream, in bytes.
 #[derive(Clone, Copy)]
 struct Offsets {
     written: u64,
-    /// The highest offset that a replica has acknowledged, or `None` if no replica is online.
-    acknowledged: Option<u64>,
-    /// True if INFO has shown that the primary isn't new and nearly empty.
-    has_history: bool,
+    /// The highest offset that a replica has acknowledged, or 0 if no replica counts.
+    ///
+    /// ROLE shows the offset 0 for a replica that is still loading a snapshot, and so can't
+    /// acknowledge anything. It also shows 0 in the first seconds after a replica has connected.
+    acknowledged: u64,
 }
 
 impl Offsets {
@@ -41,27 +39,9 @@ impl Offsets {
     fn parse(role: Value) -> Option<Self> {
         let (role, written, replicas): (String, u64, Vec<Value>) = from_redis_value(role).ok()?;
         let offset = |replica| from_redis_value(replica).map_or(0, |it: (Value, Value, u64)| it.2);
-        let acknowledged = replicas.into_iter().map(offset).max();
-        (role == "master").then_some(Offsets { written, acknowledged, has_history: false })
+        let acknowledged = replicas.into_iter().map(offset).max().unwrap_or(0);
+        (role == "master").then_some(Offsets { written, acknowledged })
     }
-
-    /// Returns true if all online replicas are still loading a snapshot, and so can't acknowledge.
-    ///
-    /// ROLE shows such a replica with the offset 0, but also an idle or frozen replica of a new
-    /// primary. A nearly empty snapshot loads at once, so a replica of such a primary counts.
-    fn is_loading(self) -> bool {
-        self.acknowledged == Some(0) && (self.written >= FEW_BYTES || self.has_history)
-    }
-}
-
-/// Returns true if INFO shows many keys, or a promotion, after which a replica that has loaded its
-/// snapshot is beyond the offset 0. Returns false if the server has rejected the command.
-fn shows_history(info: Value) -> bool {
-    let info: String = from_redis_value(info).unwrap_or_default();
-    let keys = |line: &str| line.split_once(":keys=")?.1.split(',').next()?.parse().ok();
-    let promoted_at = |line: &str| line.strip_prefix("second_repl_offset:")?.parse::<u64>().ok();
-    info.lines().filter_map(keys).fold(0, u64::saturating_add) >= FEW_KEYS
-        || info.lines().find_map(promoted_at) > Some(1)
 }
 
 /// The newest WAIT of a connection.
@@ -72,7 +52,7 @@ type WaitResult = Shared<oneshot::Receiver<Result<Option<Offsets>, RequestError>
 
 impl Connection {
     /// Waits for about `timeout_ms` until a replica has a write of this connection, unless no
-    /// replica is online or all are loading. `role` is the reply to the ROLE after the write.
+    /// replica has an offset above 0. `role` is the reply to the ROLE after the write.
     pub(super) async fn wait_for_any_replica(
         self: &Arc<Self>,
         role: Value,
@@ -80,17 +60,15 @@ impl Connection {
     ) -> Result<(), RequestError> {
         let unacknowledged = || RequestError::Unacknowledged { replicas: 1, timeout_ms };
         let grant = Offsets::parse(role).ok_or_else(unacknowledged)?;
-        if grant.acknowledged.is_none() || grant.is_loading() {
+        if grant.acknowledged == 0 {
             return Ok(());
         }
-        // The primary's offset omits the data from before its first replica.
-        let needs_info = grant.acknowledged == Some(0);
         let deadline = Instant::now().plus(Duration::from_millis(timeout_ms));
         loop {
-            let result = self.join_or_send_wait(needs_info)?.await;
+            let result = self.join_or_send_wait()?.await;
             let offsets = result.map_err(|_| RequestError::RuntimeShutDown)??;
             let offsets = offsets.ok_or_else(unacknowledged)?;
-            if offsets.acknowledged >= Some(grant.written) || (needs_info && offsets.is_loading()) {
+            if offsets.acknowledged >= grant.written {
                 return Ok(());
             }
             // A WAIT from before the grant says nothing about the grant.
@@ -101,14 +79,14 @@ impl Connection {
     }
 
     /// Runs the WAIT on the engine, so that a cancelled or blocked caller doesn't delay the others.
-    fn join_or_send_wait(self: &Arc<Self>, needs_info: bool) -> Result<WaitResult, RequestError> {
+    fn join_or_send_wait(self: &Arc<Self>) -> Result<WaitResult, RequestError> {
         let mut newest = self.shared_wait.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(pending) = newest.clone().filter(|it| it.clone().now_or_never().is_none()) {
             return Ok(pending);
         }
         let (connection, (result, outcome)) = (self.clone(), oneshot::channel());
         Engine::current().map_err(|_| RequestError::RuntimeShutDown)?.spawn(async move {
-            let reply = with_timeout(REPLY_TIMEOUT, connection.send_wait(needs_info)).await;
+            let reply = with_timeout(REPLY_TIMEOUT, connection.send_wait()).await;
             let _ = result.send(reply.unwrap_or(Err(RequestError::TimedOut(REPLY_TIMEOUT))));
         });
         Ok(newest.insert(outcome.shared()).clone())
@@ -118,22 +96,18 @@ impl Connection {
     ///
     /// A successful WAIT covers all earlier writes of this connection. A lagging replica may never
     /// catch up with the newest write, so the offset that ROLE reports for the replica counts too.
-    async fn send_wait(&self, needs_info: bool) -> Result<Option<Offsets>, RequestError> {
+    async fn send_wait(&self) -> Result<Option<Offsets>, RequestError> {
         let mut commands = redis::pipe();
         commands.cmd("WAIT").arg(1).arg(WAIT_TIMEOUT_MS).cmd("ROLE");
-        if needs_info {
-            commands.cmd("INFO");
-        }
         let mut replies = self.send_all(&commands).await?;
-        let has_history = replies.pop_if(|_| needs_info).is_some_and(shows_history);
         let (Some(mut offsets), Some(count)) =
             (replies.pop().and_then(Offsets::parse), replies.pop())
         else {
             return Ok(None);
         };
         if parse_unsigned(&count.extract_error()?) >= Some(1) {
-            offsets.acknowledged = Some(offsets.written);
+            offsets.acknowledged = offsets.written;
         }
-        Ok(Some(Offsets { has_history, ..offsets }))
+        Ok(Some(offsets))
     }
 }

@@ -14,7 +14,7 @@ use anyhow::{Result, bail, ensure};
 use fencelock::{Client, ErrorKind, Lease, Lock, LockOptions};
 use fencelock_chaos::clock::ms;
 use fencelock_testkit::proxy::Proxy;
-use fencelock_testkit::redis::RedisServer;
+use fencelock_testkit::redis::{RedisServer, wait_for_replicas};
 
 use crate::outcome::{Outcome, TableRow};
 
@@ -349,18 +349,9 @@ async fn command(server: &RedisServer, words: &[&str]) -> Result<()> {
 
 /// Waits until the replica has all data of the primary.
 async fn wait_until_replicated(primary: &RedisServer) -> Result<()> {
-    let mut connection = primary.connection().await?;
-    let start = Instant::now();
-    // WAIT only covers writes of its own connection, so there must be one.
-    let () =
-        redis::cmd("SET").arg("replication-marker").arg(1).query_async(&mut connection).await?;
-    while start.elapsed() < HANG_TIMEOUT {
-        let replicas: u32 = redis::cmd("WAIT").arg(1).arg(100).query_async(&mut connection).await?;
-        if replicas == 1 {
-            return Ok(());
-        }
-    }
-    bail!("the replica does not follow")
+    let mut connection = primary.blocking_connection();
+    let wait = move || wait_for_replicas(&mut connection, "replication-marker", 1);
+    Ok(tokio::task::spawn_blocking(wait).await?)
 }
 
 /// Waits until the primary has noticed that it has no replica.
