@@ -1,5 +1,9 @@
 """G9: a forked child can't use the parent's leases, and its clients connect again."""
 
+import subprocess
+import sys
+from pathlib import Path
+
 import pytest
 
 from conftest import server_url
@@ -119,6 +123,7 @@ for thread in threads:
     run(code, fork_url, name)
 
 
+@pytest.mark.skipif(sys.platform == "darwin", reason="a child doesn't inherit the loop's kqueue")
 def test_g9_a_child_that_leaves_an_event_loop_reads_no_reply_for_its_parent(
     fork_url: str, name: str
 ) -> None:
@@ -308,3 +313,26 @@ lease.release()
 waiter.join()
 """
     run(code, fork_url, name)
+
+
+@pytest.mark.parametrize("lazy", [False, True])
+def test_g9_a_child_can_wait_on_macos_after_its_parent_has_waited(
+    redis_url: str, name: str, lazy: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    if sys.platform == "linux":
+        source, model = Path(__file__).with_name("macos_parker.c"), tmp_path / "macos_parker.so"
+        subprocess.run(["cc", "-shared", "-fPIC", source, "-o", model], check=True)
+        monkeypatch.setenv("LD_PRELOAD", str(model))
+    code = f"""
+client = fencelock.connect(url, lazy={lazy})
+with client.lock(name):
+    pid = os.fork()
+    if pid == 0:
+        try:
+            client.lock(name).acquire(timeout=0.2)
+        except fencelock.LockTimeout:
+            os._exit(0)
+        os._exit(1)
+    assert_child_succeeds(pid)
+"""
+    run(code, redis_url, name)

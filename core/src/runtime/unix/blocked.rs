@@ -8,9 +8,8 @@ use std::future::Future;
 use std::os::fd::BorrowedFd;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
-use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
 use crate::runtime::fork::PerProcess;
@@ -76,17 +75,20 @@ pub(in crate::runtime) fn block_on<F: Future>(
     }
 }
 
-// The states of a blocked thread. It sleeps in `thread::park` if `PARKED`, and in `poll(2)` if
-// `READING`.
+// The states of a blocked thread. It sleeps on its condition variable if `WAITING`, and in
+// `poll(2)` if `READING`.
 const AWAKE: u8 = 0;
 const WOKEN: u8 = 1;
-const PARKED: u8 = 2;
+const WAITING: u8 = 2;
 const READING: u8 = 3;
 
 /// The state of a thread that can block on a future. It is also that future's waker.
 struct BlockedThread {
-    thread: Thread,
     state: AtomicU8,
+    /// Belongs to one process, unlike the parker of std's `Thread`. On macOS, that parker is a
+    /// semaphore that a fork doesn't inherit, so a child would crash if its parent had slept on it.
+    woken: Condvar,
+    sleep_mutex: Mutex<()>,
     /// Interrupts the thread's `poll(2)` call. It is borrowed from `spare_wakeups` for that call.
     wakeup: Mutex<Option<Arc<WakeupFd>>>,
     spare_wakeups: &'static SpareWakeups,
@@ -97,8 +99,9 @@ impl Default for BlockedThread {
     fn default() -> Self {
         static SPARE_WAKEUPS: PerProcess<SpareWakeups> = PerProcess::new();
         BlockedThread {
-            thread: thread::current(),
             state: AtomicU8::new(AWAKE),
+            woken: Condvar::new(),
+            sleep_mutex: Mutex::new(()),
             wakeup: Mutex::new(None),
             spare_wakeups: SPARE_WAKEUPS.get(),
             source: Mutex::new(None),
@@ -117,11 +120,18 @@ impl BlockedThread {
         let source = lock(&self.source).clone();
         match source {
             Some(source) => self.sleep_until_readable(source, timeout),
-            None if self.try_begin_sleep(PARKED) => match timeout {
-                Some(timeout) => thread::park_timeout(timeout),
-                None => thread::park(),
-            },
-            None => {}
+            None => self.sleep_until_woken(timeout),
+        }
+    }
+
+    fn sleep_until_woken(&self, timeout: Option<Duration>) {
+        let guard = lock(&self.sleep_mutex);
+        if self.try_begin_sleep(WAITING) {
+            // After a spurious wake-up, the caller just polls its future again.
+            match timeout {
+                Some(timeout) => drop(self.woken.wait_timeout(guard, timeout)),
+                None => drop(self.woken.wait(guard)),
+            }
         }
     }
 
@@ -173,7 +183,11 @@ impl Wake for BlockedThread {
 
     fn wake_by_ref(self: &Arc<Self>) {
         match self.state.swap(WOKEN, Ordering::SeqCst) {
-            PARKED => self.thread.unpark(),
+            WAITING => {
+                // The thread holds this mutex until it really sleeps.
+                drop(lock(&self.sleep_mutex));
+                self.woken.notify_one();
+            }
             READING => {
                 if let Some(wakeup) = &*lock(&self.wakeup) {
                     wakeup.wake();
