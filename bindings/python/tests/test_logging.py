@@ -26,6 +26,43 @@ def test_a_lost_lease_is_a_warning(
     assert f"token={lease.token}" in record.getMessage()
 
 
+def losses(caplog: pytest.LogCaptureFixture, name: str) -> list[str]:
+    return [line for line in caplog.messages if line.startswith(f'lease lost (lock="{name}"')]
+
+
+# With this ttl, the watchdog's next renewal comes long after the tests' own timeout.
+LONG_TTL = 3000
+
+
+@pytest.mark.parametrize("url", SLOW_ON_SERVERS, indirect=True)
+def test_a_forced_release_is_logged_without_waiting_for_a_renewal(
+    client: Client, other: Client, name: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    lease = client.lock(name, ttl=LONG_TTL).acquire()
+    other.force_release(name)
+    assert lease.lost.wait(HANG_TIMEOUT)
+    wait_until(lambda: losses(caplog, name))
+
+
+@pytest.mark.parametrize("call", ["renew", "release", "detach"])
+def test_a_loss_is_logged_once_by_the_call_that_finds_it(
+    own_redis: RedisServer, name: str, call: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    with redis.Redis.from_url(own_redis.url) as admin, fencelock.connect(own_redis.url) as client:
+        lease = client.lock(name, ttl=LONG_TTL).acquire()
+        admin.flushall()
+        with pytest.raises(fencelock.LockLost):
+            getattr(lease, call)()
+        wait_until(lambda: losses(caplog, name))
+        with pytest.raises(fencelock.LockLost):
+            lease.check()
+        # The log keeps its order, so a second line would come before this one.
+        last = client.lock(name + "/last", ttl=LONG_TTL).acquire()
+        client.force_close()
+        wait_until(lambda: losses(caplog, last.name))
+    assert losses(caplog, name) == [f'lease lost (lock="{name}", token={lease.token})']
+
+
 @pytest.mark.slow
 def test_a_handler_may_block_and_use_locks(client: Client, name: str) -> None:
     entered, leave, used = threading.Event(), threading.Event(), threading.Event()

@@ -6,7 +6,6 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::client_inner::{ClientInner, ClientRef};
-use super::counters::LossReason;
 use super::held_lease::{HeldLease, LeaseState};
 use super::lease_set::LeaseSet;
 use super::registry::RenewPolicy;
@@ -102,7 +101,7 @@ impl LeaseGuard {
                     held.extend(ttl, sent, validity, Instant::now());
                     self.client.registry.reschedule_after_renewal(held);
                 }
-                RenewReply::Lost => held.mark_lost(LossReason::Revoked),
+                RenewReply::Lost => self.client.registry.revoke(held),
             }
         }
         Ok(())

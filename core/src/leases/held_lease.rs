@@ -176,7 +176,7 @@ impl HeldLease {
         self.min_hold_expiry.store(0, Ordering::Release);
     }
 
-    /// Keeps the watchdog from logging the loss of this lease.
+    /// Keeps the loss of this lease out of the log.
     pub(crate) fn expect_loss(&self) {
         self.is_loss_expected.store(true, Ordering::Release);
     }

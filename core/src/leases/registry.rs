@@ -34,7 +34,7 @@ const MAX_RETRY_DELAY: Duration = Duration::from_millis(250);
 #[derive(Default)]
 pub(crate) struct Registry {
     entries: Mutex<RegistryState>,
-    /// Wakes the watchdog early, to stop it or because a new lease is due before its next wake-up.
+    /// Wakes the watchdog early, to stop it or because a lease is due before its next wake-up.
     pub(super) wake_watchdog: Notify,
 }
 
@@ -63,6 +63,19 @@ impl Registry {
     /// Reschedules a lease after its holder has renewed it manually.
     pub(crate) fn reschedule_after_renewal(&self, held: &Arc<HeldLease>) {
         self.entries().reschedule_after_renewal(held);
+    }
+
+    /// Marks a lease as lost, and makes the watchdog log and clean it up at once.
+    pub(crate) fn revoke(&self, held: &HeldLease) {
+        self.revoke_in(&mut self.entries(), held);
+    }
+
+    fn revoke_in(&self, entries: &mut RegistryState, held: &HeldLease) {
+        held.mark_lost(LossReason::Revoked);
+        if held.is_lost() {
+            entries.reschedule(held.waiter.owner, Instant::now());
+            self.wake_watchdog.notify_one();
+        }
     }
 
     pub(crate) fn leases(&self) -> Vec<Arc<HeldLease>> {
@@ -109,8 +122,9 @@ impl EventSink for Registry {
         // If the waiter hasn't processed its grant yet, there is no lease to mark as lost. Its
         // first renewal then detects the revocation.
         // The registry stays locked, so that no successor in a turn replaces the lease meanwhile.
-        if let Some(held) = self.entries().by_owner.get(&owner).and_then(Entry::lease) {
-            held.mark_lost(LossReason::Revoked);
+        let mut entries = self.entries();
+        if let Some(held) = entries.by_owner.get(&owner).and_then(Entry::lease).cloned() {
+            self.revoke_in(&mut entries, &held);
         }
     }
 }

@@ -168,6 +168,10 @@ fn complete_release(
             _ => release_grant(&client, &held).await?,
         };
         held.finish_release(reply);
+        // The watchdog has forgotten this lease when its release began.
+        if reply != ReleaseReply::Released {
+            log_loss(&held);
+        }
         Ok(reply)
     }
 }

@@ -12,7 +12,7 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::attempts::Attempts;
 use super::client_inner::ClientInner;
-use super::counters::{Counters, LossReason};
+use super::counters::Counters;
 use super::guard::LeaseGuard;
 use super::held_lease::HeldLease;
 use super::local_queues::QueueEntry;
@@ -159,7 +159,7 @@ impl<'a> Acquire<'a> {
         self.client.add_lease(&held, RenewPolicy::Never);
         // A revocation since the claim has only reached the previous lease.
         if offer.previous.is_revoked() {
-            held.mark_lost(LossReason::Revoked);
+            self.client.registry.revoke(&held);
         }
         offer.accept();
         Some(LeaseGuard::new(held, self.client.clone(), None))
