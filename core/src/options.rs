@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use crate::config::replicas::Replicas;
 use crate::config::settings::{Credentials, Settings, TlsFiles};
+use crate::diagnostics::ADVICE;
 use crate::error::{Error, Result};
 use crate::protocol::messages::NO_LIMIT;
 
@@ -39,7 +40,7 @@ const MAX_LIMIT: u32 = 1_000_000;
 /// | `shared` | no | can't be combined with `limit` |
 /// | `fair` | `false`: clients take turns | with `true`, clients alternate after each caller |
 /// | `metadata` | host, pid, language | up to 256 bytes without control characters |
-/// | `group` | the name up to its first `/` | same limits as `metadata` |
+/// | `group` | the name up to its first `/` or `:` | same limits as `metadata` |
 #[derive(Clone, Debug)]
 pub struct LockOptions {
     pub(crate) timeout: Option<Duration>,
@@ -179,7 +180,7 @@ impl LockOptions {
     }
 
     /// Sets the group that this lock belongs to in [`Client::stats`](crate::Client::stats).
-    /// Default: the name up to its first `/`.
+    /// Default: the name up to its first `/` or `:`.
     #[must_use]
     pub fn group(mut self, group: impl Into<Arc<str>>) -> Self {
         self.group = Some(group.into());
@@ -225,6 +226,7 @@ impl LockOptions {
         static HAS_WARNED: AtomicBool = AtomicBool::new(false);
         if self.renew && self.ttl > LONGEST_USUAL_TTL && !HAS_WARNED.swap(true, Ordering::Relaxed) {
             tracing::warn!(
+                target: ADVICE,
                 minutes = self.ttl.as_secs() / 60,
                 "after a crash, this ttl blocks the lock for over an hour; check the unit"
             );

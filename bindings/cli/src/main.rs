@@ -29,26 +29,16 @@ mod time;
 mod top;
 mod wait;
 
+use std::io::{self, IsTerminal};
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser};
 use fencelock::fence::Dialect;
 use fencelock_shared::log::Severity;
-use fencelock_shared::{Runtime, log, runtime};
+use fencelock_shared::{Runtime, log, runtime, subscriber};
 
 use crate::exit::{CliError, Exit};
 use crate::options::{Command, Options};
-
-/// Phrases of the warnings about settings. `run` leaves them to `doctor`, because they would repeat
-/// in each run, and cron sends a mail for each message.
-const ADVICE: [&str; 6] = [
-    "the server can evict held locks",
-    "a Redis failover can lose the newest locks",
-    "the server's certificate is not checked",
-    "the ensemble's session timeout differs",
-    "locks ignore some options",
-    "scripts cannot publish",
-];
 
 fn main() -> ExitCode {
     let end = match Options::try_parse() {
@@ -74,10 +64,11 @@ fn execute(options: Options) -> Result<Exit, CliError> {
         Command::Man { command } => return manual::page(command.as_deref(), Options::command()),
         _ => {}
     }
-    log::install(match options.command {
-        Command::Run(_) => report_unless_advice,
-        _ => report_warning,
-    });
+    // Advice would repeat in each run, and cron sends a mail for each message.
+    if matches!(options.command, Command::Run(_)) && !io::stderr().is_terminal() {
+        subscriber::hide_advice();
+    }
+    log::install(report_warning);
     let url = match &options.command {
         Command::Doctor { of: Some(url), .. } => url.clone(),
         _ => connect::url(options.url)?,
@@ -100,12 +91,6 @@ fn execute(options: Options) -> Result<Exit, CliError> {
             | Command::Man { .. } => Ok(Exit::Code(exit::SUCCESS)),
         }
     })
-}
-
-fn report_unless_advice(severity: Severity, warning: &str) {
-    if !ADVICE.iter().any(|advice| warning.contains(advice)) {
-        report_warning(severity, warning);
-    }
 }
 
 fn report_warning(_: Severity, warning: &str) {

@@ -1,6 +1,7 @@
 //! Turns the core's warnings into lines of text.
 
 use std::fmt::{self, Write as _};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use tracing::field::{Field, Visit};
 use tracing::span;
@@ -20,6 +21,13 @@ pub enum Severity {
 pub fn install(sink: fn(Severity, String)) {
     // This fails only if a Rust host has set its own subscriber, which then shows the warnings.
     let _ = tracing::subscriber::set_global_default(WarningSubscriber(sink));
+}
+
+static HIDES_ADVICE: AtomicBool = AtomicBool::new(false);
+
+/// Drops the core's advice about settings from now on, which has the target `fencelock::advice`.
+pub fn hide_advice() {
+    HIDES_ADVICE.store(true, Ordering::Relaxed);
 }
 
 /// A minimal subscriber. It writes fencelock's warnings and errors as one line each, and ignores
@@ -42,6 +50,10 @@ impl Subscriber for WarningSubscriber {
     }
 
     fn event(&self, event: &Event<'_>) {
+        if event.metadata().target() == "fencelock::advice" && HIDES_ADVICE.load(Ordering::Relaxed)
+        {
+            return;
+        }
         let severity = match *event.metadata().level() {
             Level::ERROR => Severity::Error,
             _ => Severity::Warning,

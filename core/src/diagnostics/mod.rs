@@ -6,3 +6,6 @@ pub(crate) mod describe;
 pub(crate) mod guarantees;
 pub(crate) mod info;
 pub(crate) mod stats;
+
+/// The log target of warnings about settings, which would repeat in each run of a short program.
+pub(crate) const ADVICE: &str = "fencelock::advice";

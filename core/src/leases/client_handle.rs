@@ -6,6 +6,7 @@ use super::client_inner::{ClientInner, ClientRef};
 use super::close::CloseMode;
 use crate::config::settings::Settings;
 use crate::config::url::BackendUrl;
+use crate::diagnostics::ADVICE;
 use crate::error::{Error, Result};
 use crate::runtime::engine::Engine;
 use crate::runtime::fork::PerProcess;
@@ -26,6 +27,7 @@ impl ClientHandle {
         let inner = engine.call(ClientInner::connect(engine, &url, &settings)).await?;
         if url.skips_certificate_check() {
             tracing::warn!(
+                target: ADVICE,
                 "the server's certificate is not checked, because of ssl_cert_reqs=none; use tls_ca instead if you can"
             );
         }

@@ -21,6 +21,7 @@ use super::watchdog;
 use crate::backend::{self, Backend, ReplyFuture};
 use crate::config::settings::Settings;
 use crate::config::url::BackendUrl;
+use crate::diagnostics::ADVICE;
 use crate::diagnostics::guarantees::Guarantee;
 use crate::diagnostics::info::LockInfo;
 use crate::error::{Error, ErrorKind, Result};
@@ -237,6 +238,7 @@ fn warn_if_failover_loses_locks(url: &BackendUrl, settings: &Settings) {
     let has_failovers = url.scheme.ends_with("-sentinel") || url.scheme.ends_with("-cluster");
     if has_failovers && settings.replicas.is_none() {
         tracing::warn!(
+            target: ADVICE,
             "a Redis failover can lose the newest locks; set the option replicas to auto (fl.replicas=auto in a URL) to wait for a replica, or to 0 to accept the risk"
         );
     }
@@ -247,7 +249,7 @@ fn warn_if_failover_loses_locks(url: &BackendUrl, settings: &Settings) {
 /// Logs nothing if the server's settings can't be read.
 async fn warn_if_eviction_enabled(eviction: ReplyFuture<Option<Guarantee>>) {
     if let Ok(Some(Guarantee { text, remedy, .. })) = eviction.await {
-        tracing::warn!(detail = text, remedy, "the server can evict held locks");
+        tracing::warn!(target: ADVICE, detail = text, remedy, "the server can evict held locks");
     }
 }
 

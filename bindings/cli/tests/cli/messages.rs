@@ -54,6 +54,24 @@ fn advice_on_polling_is_left_to_doctor() {
     check_left_to_doctor(server.url(), "waiters poll");
 }
 
+#[test]
+#[ignore = "needs a server: make test-cli"]
+fn a_run_that_must_poll_while_it_waits_is_silent() {
+    let server = RedisServer::start_with(&["--rename-command", "SUBSCRIBE", ""]);
+    let fixture = Fixture { url: server.url(), ..Fixture::file() };
+    let name = fixture.name();
+    let holder = fixture.hold(&name, &[]);
+    let late = fixture.run(&["run", "-w", "1", "-E", "9", &name, "true"]);
+    late.assert_failed(9, "not acquired within");
+    holder.end().assert_silent(0);
+}
+
+#[test]
+fn advice_on_a_long_ttl_is_not_written_to_a_pipe() {
+    let fixture = Fixture::file();
+    fixture.run(&["run", "--ttl", "2h", &fixture.name(), "true"]).assert_silent(0);
+}
+
 on_each_backend! {
     fn only_a_wait_that_times_out_gives_a_reason(fixture) {
         let name = fixture.name();

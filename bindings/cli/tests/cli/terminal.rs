@@ -23,6 +23,17 @@ fn on_terminal(fixture: &Fixture, args: &str) -> Running {
 
 #[test]
 #[ignore = "slow: make test-cli"]
+fn run_shows_advice_only_if_standard_error_is_a_terminal_slow() {
+    let fixture = Fixture::file();
+    for (redirection, is_shown) in [("", true), (">/dev/null", true), ("2>&1 | cat", false)] {
+        let args = format!("$fencelock run --ttl 2h {} true {redirection}", fixture.name());
+        let finished = on_terminal(&fixture, &args).wait();
+        assert_eq!(finished.output.contains("check the unit"), is_shown, "{finished:?}");
+    }
+}
+
+#[test]
+#[ignore = "slow: make test-cli"]
 fn ctrl_c_reaches_the_command_once_slow() {
     let fixture = Fixture::file();
     // perl, because a shell may print one word for two signals that come close together.

@@ -8,6 +8,7 @@ use super::error::Deployment;
 use crate::config::reloaded::anchor;
 use crate::config::settings::Settings;
 use crate::config::url::BackendUrl;
+use crate::diagnostics::ADVICE;
 use crate::error::{Error, ErrorKind, Result};
 
 /// The default size limit of the connection pool. With the driver's own default of 10, a few dozen
@@ -144,7 +145,7 @@ pub(super) async fn driver_options(
     let (_, ignored) = without_ignored_options(&target.url);
     if !ignored.is_empty() {
         let options = ignored.join(", ");
-        tracing::warn!(options, "locks ignore some options of the MongoDB URL");
+        tracing::warn!(target: ADVICE, options, "locks ignore some options of the MongoDB URL");
     }
     let mut options = ClientOptions::parse(parse_url(target, settings)?)
         .await

@@ -17,6 +17,7 @@ use super::error::RequestError;
 use super::login::Pool;
 use super::monitor::LockMonitor;
 use super::pipeline::to_millis;
+use crate::diagnostics::ADVICE;
 use crate::name::Name;
 
 /// The time that the server waits for events before it replies to `getMore`.
@@ -42,7 +43,7 @@ pub(super) async fn run(monitor: &LockMonitor, closed: &CancellationToken) {
             if cause.is_standalone_server() {
                 return;
             } else if cause.is_change_stream_rejected() {
-                tracing::warn!(%error, "cannot watch the collection; waiters poll it instead");
+                tracing::warn!(target: ADVICE, %error, "cannot watch the collection; waiters poll it instead");
                 delay = REJECTED_STREAM_RETRY_DELAY;
             } else {
                 tracing::debug!(%error, "no change stream");

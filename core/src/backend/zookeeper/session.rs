@@ -23,6 +23,7 @@ use super::lock_mutex;
 use super::tls::Certificates;
 use crate::config::passwords::Passwords;
 use crate::config::settings::Settings;
+use crate::diagnostics::ADVICE;
 use crate::error::Result;
 use crate::runtime::clock::Instant;
 use crate::runtime::random::random_bytes;
@@ -165,6 +166,7 @@ impl SessionConfig {
         let granted = connection.client.session_timeout();
         if granted != timeout {
             tracing::warn!(
+                target: ADVICE,
                 asked_ms = timeout.as_millis() as u64,
                 granted_ms = granted.as_millis() as u64,
                 "the ensemble's session timeout differs from the lock's ttl (see minSessionTimeout and maxSessionTimeout); if the holder crashes, others wait for the session timeout"

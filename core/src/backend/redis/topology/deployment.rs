@@ -6,6 +6,7 @@ use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo, RedisConnectionI
 use crate::config::passwords::Passwords;
 use crate::config::settings::{Credentials, Settings};
 use crate::config::url::BackendUrl;
+use crate::diagnostics::ADVICE;
 use crate::error::{Error, Result};
 
 const REDIS_PORT: u16 = 6379;
@@ -217,7 +218,7 @@ fn apply_query_options(
     }
     if !ignored.is_empty() {
         let options = ignored.join(", ");
-        tracing::warn!(options, "locks ignore some options of the Redis URL");
+        tracing::warn!(target: ADVICE, options, "locks ignore some options of the Redis URL");
     }
     Ok(settings)
 }

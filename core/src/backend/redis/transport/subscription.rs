@@ -19,6 +19,7 @@ use crate::backend::EventSink;
 use crate::backend::redis::error::{RequestError, ServerName};
 use crate::backend::redis::owner_value::LockValue;
 use crate::backend::redis::topology::endpoint::Endpoint;
+use crate::diagnostics::ADVICE;
 use crate::protocol::messages::AcquireMode;
 use crate::protocol::owner::OwnerId;
 use crate::runtime::clock::{Instant, sleep, timeout};
@@ -118,6 +119,7 @@ impl Subscription {
     pub(crate) fn poll_instead(&self, error: &str) {
         if !self.inner.is_publish_rejected.swap(true, Ordering::AcqRel) {
             tracing::warn!(
+                target: ADVICE,
                 error,
                 "scripts cannot publish, so waiters poll; allow this user PUBLISH and the channels that begin with the prefix, or on ElastiCache Serverless use a prefix with a hash tag such as {{fencelock}}:"
             );
@@ -229,7 +231,7 @@ impl SubscriptionInner {
         if !self.is_subscribe_rejected.swap(true, Ordering::AcqRel) {
             self.poll_requested.notify_one();
             let (server, error) = (&self.server, self.connector.passwords().hide(error));
-            tracing::warn!(%server, error, channel = self.channel, "cannot subscribe, so waiters poll");
+            tracing::warn!(target: ADVICE, %server, error, channel = self.channel, "cannot subscribe, so waiters poll");
         }
     }
 
