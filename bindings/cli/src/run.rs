@@ -67,7 +67,7 @@ async fn acquire_and_run(
         None => lease.lost().await,
     };
     match watch(&mut child, must_stop, &mut signals, options.grace).await? {
-        ChildOutcome::Exited(status) => release(&lease, exit_for(status)).await,
+        ChildOutcome::Exited(status) => release(&lease, exit_for(&child, status)).await,
         ChildOutcome::MustStop => {
             let planned = options.max_hold.filter(|_| lease.is_held());
             let reason = match planned {

@@ -142,7 +142,7 @@ pub(crate) async fn stop(child: &mut Child, _: &mut Signals, _: Duration) -> Res
 }
 
 /// Returns the exit of fencelock that repeats the exit of its command.
-pub(crate) fn exit_for(status: ExitStatus) -> Exit {
+pub(crate) fn exit_for(_: &Child, status: ExitStatus) -> Exit {
     let code = status.code().unwrap_or(-1);
     u8::try_from(code).map_or(Exit::Signal(Signal(code)), Exit::Code)
 }

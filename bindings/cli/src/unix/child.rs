@@ -27,6 +27,8 @@ pub(crate) struct Child {
     is_stopped: bool,
     is_stop_requested: bool,
     pub(super) signalled: Signalled,
+    /// True if fencelock itself has received TERM.
+    pub(super) has_received_term: bool,
     /// The start of the grace period. A loss or `--max-hold` in that period doesn't extend it.
     pub(super) grace_start: Option<Instant>,
 }
@@ -61,6 +63,7 @@ impl Child {
             is_stopped: false,
             is_stop_requested: false,
             signalled: Signalled::None,
+            has_received_term: false,
             grace_start: None,
         })
     }

@@ -86,6 +86,7 @@ fn forward(
     signal: Signal,
     already_received: bool,
 ) -> Result<Option<ExitStatus>, CliError> {
+    child.has_received_term |= signal == Signal::TERM;
     let mut is_for_all = already_received;
     match signal {
         Signal::CHILD => {}
@@ -117,12 +118,16 @@ fn forward(
 }
 
 /// Returns the exit of fencelock that repeats the exit of its command.
-pub(crate) fn exit_for(status: ExitStatus) -> Exit {
+pub(crate) fn exit_for(child: &Child, status: ExitStatus) -> Exit {
     match (status.code(), status.signal()) {
         (Some(code), _) => Exit::Code(u8::try_from(code).unwrap_or(u8::MAX)),
         // After a Ctrl-C, the calling script continues unless it sees that fencelock died of the
         // signal.
         (None, Some(signal)) if signal == Signal::INT.as_raw() => Exit::Signal(Signal::INT),
+        // systemd counts a death by TERM as a clean stop, but the exit code 143 as a failure.
+        (None, Some(signal)) if signal == Signal::TERM.as_raw() && child.has_received_term => {
+            Exit::Signal(Signal::TERM)
+        }
         (None, signal) => Exit::Code(code_for_signal(signal.unwrap_or_default())),
     }
 }

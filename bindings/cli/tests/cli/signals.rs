@@ -75,6 +75,30 @@ fn a_script_sees_that_a_command_was_interrupted_slow() {
     assert_eq!(finished.status.code(), Some(143));
 }
 
+/// systemd counts a death by TERM as a clean stop, but the exit code 143 as a failure.
+#[test]
+fn fencelock_dies_of_its_own_term_only_if_the_command_does() {
+    use std::os::unix::process::ExitStatusExt;
+
+    let fixture = Fixture::file();
+    for (trap, sent, code, signal) in [
+        ("", Signal::TERM, None, Some(15)),
+        ("trap 'exit 143' TERM;", Signal::TERM, Some(143), None),
+        ("trap 'kill -KILL $$' TERM;", Signal::TERM, Some(137), None),
+        ("trap 'kill -TERM $$' HUP;", Signal::HUP, Some(143), None),
+        ("", Signal::HUP, Some(129), None),
+    ] {
+        let name = fixture.name();
+        let script = format!("{trap} echo ready; while :; do sleep 0.02; done");
+        let mut run = fixture.start(&["run", &name, "--", "sh", "-c", &script]);
+        assert_eq!(run.line(), "ready");
+        run.signal(sent);
+        let status = run.wait().status;
+        assert_eq!((status.code(), status.signal()), (code, signal), "{script}");
+        assert_eq!(fixture.inspect(&name)["state"], "free");
+    }
+}
+
 #[test]
 #[ignore = "slow: make test-cli"]
 fn term_reaches_descendants_and_usr1_does_not_slow() {
