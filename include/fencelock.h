@@ -581,7 +581,7 @@ void fencelock_lock_options_set_metadata(fencelock_lock_options *options, const 
  * Sets the group of the lock in fencelock_stats().
  *
  * @param group UTF-8, copied: up to 256 bytes without control characters. Default: the name up to
- * its first slash.
+ * its first slash or colon.
  */
 void fencelock_lock_options_set_group(fencelock_lock_options *options, const char *group);
 

@@ -488,7 +488,7 @@ pub unsafe extern "C" fn fencelock_lock_options_set_metadata(
 /// Sets the group of the lock in fencelock_stats().
 ///
 /// @param group UTF-8, copied: up to 256 bytes without control characters. Default: the name up to
-/// its first slash.
+/// its first slash or colon.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fencelock_lock_options_set_group(
     options: *mut fencelock_lock_options,

@@ -62,7 +62,7 @@ export interface WaiterInfo {
 
 /** The metrics of one group of locks, since the client connected. */
 export interface Stats {
-  /** The option `group` of the locks, or their names up to the first `/`. */
+  /** The option `group` of the locks, or their names up to the first `/` or `:`. */
   group: string
   /** The current number of waiters. */
   waiting: number
@@ -106,7 +106,7 @@ export interface Bucket {
 export interface Guarantee {
   /** The subject, such as `restart`, `memory` or `failover`. */
   subject: string
-  /** `risk` if the event can end a lock early, so that two holders overlap. */
+  /** `risk` if the event can end a lock early, or if no lock can be acquired. */
   safety: 'safe' | 'unknown' | 'risk'
   /** The consequence, in one sentence. */
   text: string

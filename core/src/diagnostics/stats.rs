@@ -16,7 +16,7 @@ pub(crate) const BUCKET_BOUNDS_MS: [u64; 17] = [
 #[non_exhaustive]
 pub struct Stats {
     /// The [`group`](crate::LockOptions::group) option, which defaults to the lock name up to its
-    /// first `/`.
+    /// first `/` or `:`.
     pub group: String,
     /// The wait times by outcome: `acquired`, `timeout`, `cancelled` or `unavailable`.
     ///

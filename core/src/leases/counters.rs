@@ -12,9 +12,9 @@ use crate::diagnostics::stats::{BUCKET_BOUNDS_MS, Bucket, Histogram, Stats};
 use crate::error::{Error, ErrorKind};
 use crate::runtime::clock::Instant;
 
-/// The maximum number of groups with their own counters. Any further groups share
-/// [`OVERFLOW_GROUP`].
-const MAX_GROUPS: usize = 1_000;
+/// The maximum number of groups with their own counters, each of which costs about 100 series in
+/// Prometheus. Any further groups share [`OVERFLOW_GROUP`].
+const MAX_GROUPS: usize = 100;
 const OVERFLOW_GROUP: &str = "(others)";
 
 /// The outcome of a wait.
@@ -158,9 +158,11 @@ fn add_relaxed(counter: &AtomicU64, amount: u64) {
 pub(crate) struct GroupCounters(Mutex<BTreeMap<String, Arc<Counters>>>);
 
 impl GroupCounters {
-    /// Returns the counters for `group`, which defaults to `name` up to its first `/`.
+    /// Returns the counters for `group`, which defaults to `name` up to its first `/` or `:`.
+    /// A name with neither may be an id, so it gets the empty group.
     pub(crate) fn counters_for(&self, group: Option<&str>, name: &str) -> Arc<Counters> {
-        let group = group.unwrap_or_else(|| name.split_once('/').map_or("", |(group, _)| group));
+        let group =
+            group.unwrap_or_else(|| name.split_once(['/', ':']).map_or("", |(group, _)| group));
         let mut groups = self.groups();
         if let Some(counters) = groups.get(group) {
             return counters.clone();
@@ -197,7 +199,23 @@ mod tests {
     }
 
     #[test]
-    fn names_count_together_up_to_their_first_slash_and_groups_are_limited() {
+    fn the_default_group_ends_at_the_first_slash_or_colon() {
+        for (name, group) in [
+            ("order/42", "order"),
+            ("order:42", "order"),
+            ("shop:order/42", "shop"),
+            ("order/urn:42", "order"),
+            (":42", ""),
+            ("nightly", ""),
+        ] {
+            let groups = GroupCounters::default();
+            groups.counters_for(None, name);
+            assert_eq!(groups.snapshot()[0].group, group, "{name}");
+        }
+    }
+
+    #[test]
+    fn names_count_together_in_their_group_and_groups_are_limited() {
         let groups = GroupCounters::default();
         for (group, name) in
             [(None, "orders/42"), (None, "orders/43/cart"), (Some("mine"), "orders/42")]
@@ -213,9 +231,10 @@ mod tests {
             .map(|s| (s.group, s.wait_time["acquired"].count(), s.held))
             .collect();
         assert_eq!(read, [("mine".to_owned(), 1, 1), ("orders".to_owned(), 2, 2)]);
-        for number in 0..2 * MAX_GROUPS {
+        for number in 0..200 {
             groups.counters_for(None, &format!("{number}/a"));
         }
-        assert_eq!(groups.snapshot().len(), MAX_GROUPS + 1);
+        let names: Vec<_> = groups.snapshot().into_iter().map(|stats| stats.group).collect();
+        assert_eq!((names.len(), names[0].as_str()), (100 + 1, "(others)"));
     }
 }

@@ -163,7 +163,8 @@ class Client:
           two more of each other client, which isn't FIFO across clients. By default (False), a
           client passes the lock among its own callers, for a turn of up to 16 callers or 100 ms.
         - ``metadata``: a short text that ``inspect`` shows. Default: host, process id, language.
-        - ``group``: the lock's group in ``stats``. Default: the name up to its first ``/``.
+        - ``group``: the lock's group in ``stats``. Default: the name up to its first ``/``
+          or ``:``.
 
         Raises InvalidArgument, or Unsupported if the backend lacks an option.
         """

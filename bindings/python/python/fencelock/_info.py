@@ -107,7 +107,7 @@ class Stats:
     """The metrics of one group of locks, since the client connected."""
 
     group: str
-    """The option ``group`` of the locks, or their names up to the first ``/``."""
+    """The option ``group`` of the locks, or their names up to the first ``/`` or ``:``."""
     waiting: int
     """The current number of waiters."""
     held: int
@@ -131,7 +131,7 @@ class Guarantee:
     subject: str
     """The subject, such as ``restart``, ``memory`` or ``failover``."""
     safety: Literal["safe", "unknown", "risk"]
-    """``risk`` if the event can end a lock early, so that two holders overlap."""
+    """``risk`` if the event can end a lock early, or if no lock can be acquired."""
     text: str
     """The consequence, in one sentence."""
     remedy: str | None

@@ -171,7 +171,7 @@ public final class LockOptions {
 
     /**
      * Sets the group under which {@link Fencelock#stats} counts the lock. The default is the name
-     * up to its first slash.
+     * up to its first slash or colon, and the empty group for a name with neither.
      *
      * @param group up to 256 bytes of UTF-8 without control characters
      * @return these options with this group

@@ -46,7 +46,7 @@ public final class Stats extends Value {
         this.useTime = useTime;
     }
 
-    /** {@return the option {@link LockOptions#group}, or the names up to their first slash} */
+    /** {@return the option {@link LockOptions#group}, or the names up to their first slash or colon} */
     public String group() {
         return group;
     }

@@ -38,7 +38,7 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
      * @param metadata a text that [inspect] shows with the holder, up to 256 bytes of UTF-8 without
      *   control characters; by default host, process id and language
      * @param group the group under which [stats] counts the lock; by default the name up to its
-     *   first slash
+     *   first slash or colon
      * @param timeout how long [Lock.acquire] and [Lock.withLock] wait, unless the call has its own
      *   timeout. 0 to 10 years; zero makes one attempt; null waits forever
      * @param fair true returns the lock to the server's queue after each caller. If all callers of

@@ -8,7 +8,7 @@ import kotlin.time.Duration.Companion.milliseconds
 /**
  * The metrics of one group of locks, since the client connected.
  *
- * @property group the option `group` of the locks, or their names up to the first slash
+ * @property group the option `group` of the locks, or their names up to the first slash or colon
  * @property waiting the current number of waiters
  * @property held the current number of held leases
  * @property expired the number of leases that expired, for lack of a timely renewal or at their
@@ -73,7 +73,7 @@ public data class Stats internal constructor(
  *
  * @property subject the event, such as `restart`, `memory` or `failover`
  * @property safety `safe`, `unknown` or `risk`. At `risk`, a lock can be lost early, so that two
- *   holders overlap
+ *   holders overlap, or no lock can be acquired
  * @property text the consequence, in one sentence
  * @property remedy the command or setting that improves the guarantee; null if there is none
  */
