@@ -5,7 +5,7 @@
 const net = require('node:net')
 const tls = require('node:tls')
 
-/** The kinds of events. `deliver` in src/socket.rs has the same numbers. */
+/** The kinds of events. src/socket.rs has the same numbers. */
 const EVENTS = {
   connected: 0,
   secured: 1,

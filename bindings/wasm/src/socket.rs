@@ -30,17 +30,30 @@ thread_local! {
     static LAST_ID: Cell<u32> = Cell::default();
 }
 
-/// Passes an event to a socket. `EVENTS` in `lib/socket.js` has the numbers.
+// The kinds of events. `EVENTS` in `lib/socket.js` has the same numbers, and one for other failures.
+const CONNECTED: u32 = 0;
+const SECURED: u32 = 1;
+const DATA: u32 = 2;
+const CLOSED: u32 = 3;
+const REFUSED: u32 = 4;
+const RESET: u32 = 5;
+const CERTIFICATE: u32 = 6;
+
+/// Passes an event to a socket.
 pub(crate) fn deliver(id: u32, kind: u32, bytes: Vec<u8>) {
     let failed = |kind| Event::Failed(io::Error::new(kind, String::from_utf8_lossy(&bytes)));
     let event = match kind {
-        0 => Event::Connected,
-        1 => Event::Secured,
-        2 => Event::Data(bytes),
-        3 => return drop(SOCKETS.with_borrow_mut(|sockets| sockets.remove(&id))),
-        4 => failed(io::ErrorKind::ConnectionRefused),
-        5 => failed(io::ErrorKind::ConnectionReset),
-        6 => failed(io::ErrorKind::InvalidData),
+        CONNECTED => Event::Connected,
+        SECURED => Event::Secured,
+        DATA => Event::Data(bytes),
+        CLOSED => {
+            // Without its sender, the socket reads the end of the stream.
+            SOCKETS.with_borrow_mut(|sockets| sockets.remove(&id));
+            return;
+        }
+        REFUSED => failed(io::ErrorKind::ConnectionRefused),
+        RESET => failed(io::ErrorKind::ConnectionReset),
+        CERTIFICATE => failed(io::ErrorKind::InvalidData),
         _ => failed(io::ErrorKind::Other),
     };
     SOCKETS.with_borrow(|sockets| sockets.get(&id).map(|socket| socket.send(event)));

@@ -174,8 +174,10 @@ impl Writer<'_> {
         }
         let Moment { now, is_held } = self.port.moment();
         let may_retry = self.entry.may_retry(now);
+        let was_rejected_before = self.entry.retries.was_rejected;
+        self.entry.retries.was_rejected = true;
         // The first time, another holder may just have been faster.
-        if std::mem::replace(&mut self.entry.retries.was_rejected, true) && is_held && !may_retry {
+        if was_rejected_before && is_held && !may_retry {
             self.entry.retries.lookup = Some(Lookup::HighestToken(self.row));
             return Ok(Action::Retry { delay: Duration::ZERO, release: false });
         }

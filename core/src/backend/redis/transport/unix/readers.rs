@@ -79,6 +79,17 @@ enum ReaderKind {
 }
 
 impl Readers {
+    /// Lets the current thread read the socket, unless it can't or another thread already does.
+    fn try_become_reading_thread(&self, connection: &Arc<DirectDriver>) -> Option<DirectReadGuard> {
+        // This check only saves the work below. The swap decides among threads that pass it.
+        if self.has_reading_thread.load(Ordering::Relaxed) {
+            return None;
+        }
+        let direct_read = DirectReadGuard::try_start(|| connection.clone())?;
+        let was_taken = self.has_reading_thread.swap(true, Ordering::AcqRel);
+        if was_taken { None } else { Some(direct_read) }
+    }
+
     /// Ensures that a thread or a task will read the caller's reply from the socket.
     pub(crate) fn register<'a>(
         &'a self,
@@ -95,9 +106,7 @@ impl Readers {
             *registration = None;
         }
         if registration.is_none()
-            && !self.has_reading_thread.load(Ordering::Relaxed)
-            && let Some(direct_read) = DirectReadGuard::try_start(|| connection.clone())
-            && !self.has_reading_thread.swap(true, Ordering::AcqRel)
+            && let Some(direct_read) = self.try_become_reading_thread(connection)
         {
             *registration = Some(ReaderRegistration {
                 readers: self,
