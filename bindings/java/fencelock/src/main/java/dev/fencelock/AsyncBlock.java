@@ -47,7 +47,7 @@ final class AsyncBlock<T> {
             held.abandon();
             return;
         }
-        // The library's threads have no class loader, and a pool thread that the work starts would inherit that.
+        // Under devtools or in an application server, the library's class loader can't see the caller's classes.
         Thread thread = Thread.currentThread();
         ClassLoader ownLoader = thread.getContextClassLoader();
         try {

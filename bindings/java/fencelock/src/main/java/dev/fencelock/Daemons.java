@@ -4,7 +4,8 @@ import java.lang.reflect.Field;
 
 /**
  * Creates the threads of the library. They may outlive their first caller, so they keep neither
- * that caller's context class loader nor its thread-local values.
+ * that caller's context class loader nor its thread-local values. They run the users' callbacks and
+ * log handlers, which need a class loader, so they get that of the library.
  */
 final class Daemons {
     private Daemons() {}
@@ -21,7 +22,7 @@ final class Daemons {
 
     private static Thread configure(Thread thread) {
         thread.setDaemon(true);
-        thread.setContextClassLoader(null);
+        thread.setContextClassLoader(Daemons.class.getClassLoader());
         return thread;
     }
 

@@ -72,11 +72,19 @@ class WithLockAsyncTest extends TwoClients {
     @ParameterizedTest
     @MethodSource(BACKENDS)
     void theWorkHasTheClassLoaderOfItsCaller(String backend) {
-        CompletableFuture<ClassLoader> loader = open(backend)
-                .withLockAsync(
-                        HANG_TIMEOUT,
-                        held -> completedFuture(Thread.currentThread().getContextClassLoader()));
-        assertSame(Thread.currentThread().getContextClassLoader(), loader.join());
+        Thread caller = Thread.currentThread();
+        ClassLoader before = caller.getContextClassLoader();
+        ClassLoader own = new ClassLoader(before) {};
+        caller.setContextClassLoader(own);
+        try {
+            CompletableFuture<ClassLoader> loader = open(backend)
+                    .withLockAsync(
+                            HANG_TIMEOUT,
+                            held -> completedFuture(Thread.currentThread().getContextClassLoader()));
+            assertSame(own, loader.join());
+        } finally {
+            caller.setContextClassLoader(before);
+        }
     }
 
     @ParameterizedTest
