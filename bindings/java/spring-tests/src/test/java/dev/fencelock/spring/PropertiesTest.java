@@ -2,6 +2,7 @@ package dev.fencelock.spring;
 
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
+import static org.assertj.core.api.Assertions.catchThrowable;
 
 import dev.fencelock.Fencelock;
 import dev.fencelock.RustLock;
@@ -22,9 +23,13 @@ import java.util.UUID;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.extension.ExtendWith;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
+import org.junit.jupiter.params.provider.ValueSource;
+import org.springframework.boot.test.system.CapturedOutput;
+import org.springframework.boot.test.system.OutputCaptureExtension;
 import org.springframework.core.env.MapPropertySource;
 import org.springframework.core.env.StandardEnvironment;
 import org.springframework.core.env.SystemEnvironmentPropertySource;
@@ -116,6 +121,108 @@ class PropertiesTest {
         }
     }
 
+    /** Asserts that neither the exceptions nor Spring Boot's report of the failure show the password. */
+    private static void assertFailsWithoutPassword(App app, CapturedOutput output, String... parts) {
+        Throwable failure = catchThrowable(app.set("logging.level.root=error")::start);
+        assertThat(failure).isNotNull().hasMessageContainingAll(parts);
+        assertThat(output.getAll()).contains(parts).doesNotContain("s3cret");
+        for (Throwable each = failure; each != null; each = each.getCause()) {
+            assertThat(each.toString()).doesNotContain("s3cret");
+        }
+    }
+
+    @ParameterizedTest
+    @ExtendWith(OutputCaptureExtension.class)
+    @CsvSource({
+        "fencelock.prefix, fencelock.prefix=${STAGE}:lock:|fencelock.url=redis://:s3cret@a",
+        "fencelock.prefix, fencelock.prefix=${STAGE}:lock:|fencelock.url=memory:",
+        "fencelock.collection, fencelock.collection=${STAGE}.locks|fencelock.url=mongodb://u:s3cret@a",
+        "fencelock.url, fencelock.url=${STAGE}",
+        "fencelock.url, fencelock.url=redis://:s3cret@${STAGE}:6379",
+        "fencelock.url, fencelock.url=redis://${STAGE}:s3cret@a",
+        "fencelock.url, fencelock.url=redis://:${s3cret}@a/?fl.prefix=${STAGE}:",
+        "fencelock.url, fencelock.url=redis://a:6379/?password=s3cret&fl.prefix=${STAGE}:",
+        "fencelock.url, fencelock.url=redis://a/?fl.password=s3cret&fl.password_file=/run/${STAGE}",
+        "fencelock.url, fencelock.url=redis-sentinel://a/${STAGE}?fl.sentinel_password=s3cret",
+        "fencelock.url, fencelock.url=mongodb://u:s3cret@a/?fl.collection=${STAGE}.locks",
+        "fencelock.url, fencelock.url=zookeeper://u:s3cret@a/${STAGE}",
+        "fencelock.url, fencelock.url=file:///locks/a:${STAGE}@b"
+    })
+    void anUnresolvedPlaceholderStopsTheStart(String name, String text, CapturedOutput output) throws IOException {
+        App app = withFile("application.properties", text).set("fencelock.url");
+        assertFailsWithoutPassword(app, output, name, "unresolved placeholder");
+    }
+
+    @Test
+    @ExtendWith(OutputCaptureExtension.class)
+    void anUnresolvedPlaceholderInSpringBootsServerStopsTheStart(CapturedOutput output) {
+        String redis = App.BOOT == 2 ? "spring.redis." : "spring.data.redis.";
+        App app = onOwnRedis(new App()).set(redis + "host=${STAGE}", redis + "password=s3cret");
+        assertFailsWithoutPassword(app, output, "Spring Boot's properties", "unresolved placeholder");
+    }
+
+    @Test
+    @ExtendWith(OutputCaptureExtension.class)
+    void anEmptyUrlDoesNotShowTheUrlThatItOverrides(CapturedOutput output) throws IOException {
+        App app = withFile("application.properties", "fencelock.url=redis://:s3cret@a");
+        assertFailsWithoutPassword(app.set("fencelock.url="), output, "is empty");
+    }
+
+    @ParameterizedTest
+    @ValueSource(
+            strings = {
+                "fencelock.url=redis://a/?fl.prefix=${STAGE:live}:|fencelock.prefix=${spring.profiles.active}:{a}",
+                "fencelock.url=redis-sentinel://:a${b}@a/main?fl.sentinel_password=a${b}",
+                "fencelock.url=unix:///run/redis.sock?pass=a${b}",
+                "fencelock.url=mongodb://u:a${b}@a.invalid/",
+                "fencelock.url=zookeeper://u:a${b}@a.invalid/"
+            })
+    void resolvedPlaceholdersAndPasswordsPass(String text) throws IOException {
+        withFile("application.properties", text).set("fencelock.url").start().close();
+    }
+
+    @Test
+    void aPasswordThatLooksLikeAPlaceholderLogsIn() throws IOException {
+        try (OwnServers servers = new OwnServers(folder)) {
+            String server = "127.0.0.1:" + servers.redis("requirepass a${b}c") + "/?fl.request_timeout_ms=60000";
+            for (String text : Arrays.asList(
+                    "redis://:a${b}c@" + server,
+                    "redis://" + server + "&password=a${b}c",
+                    "redis://" + server + "&fl.password=a${b}c",
+                    "redis://" + server + "|fencelock.password=a${b}c")) {
+                try (App app =
+                        new App().set(("fencelock.url=" + text).split("\\|")).start()) {
+                    app.bean(Fencelock.class).acquire("a").close();
+                }
+            }
+        }
+    }
+
+    @ParameterizedTest
+    @ExtendWith(OutputCaptureExtension.class)
+    @ValueSource(strings = {"memory:", "MEMORY:shop"})
+    void aTestOnlyChangesTheUrlAndGetsAWarning(String url, CapturedOutput output) throws IOException {
+        String live = "fencelock.url=redis://${HOST}|fencelock.replicas=auto|fencelock.collection=${STAGE}.locks"
+                + "|fencelock.username=shop|fencelock.password=s3cret";
+        App test = withFile("application.properties", live).set("fencelock.url=" + url, "logging.level.root=warn");
+        try (App app = test.start()) {
+            app.bean(Fencelock.class).acquire("a").close();
+            assertThat(output.getAll())
+                    .containsOnlyOnce("exclude no other process")
+                    .doesNotContain("s3cret");
+        }
+    }
+
+    @Test
+    @ExtendWith(OutputCaptureExtension.class)
+    void aServerGetsNoWarningAboutOtherProcesses(CapturedOutput output) {
+        new App()
+                .set("fencelock.url=redis://memory:1", "logging.level.dev.fencelock.spring=info")
+                .start()
+                .close();
+        assertThat(output.getAll()).contains("keeps its locks in").doesNotContain("exclude no other process");
+    }
+
     @Test
     void environmentVariablesAndSystemPropertiesPass() {
         Map<String, Object> variables = new HashMap<>();
@@ -155,7 +262,7 @@ class PropertiesTest {
             String text = StreamUtils.copyToString(metadata, StandardCharsets.UTF_8);
             names = find("\"name\": \"(fencelock\\.(?!jdbc\")[^\"]*)", text);
         }
-        String rows = Files.readAllLines(Paths.get("../spring-boot-starter/README.md")).stream()
+        String rows = Files.readAllLines(Paths.get("../../../core/docs/spring.md")).stream()
                 .filter(line -> line.startsWith("| `fencelock."))
                 .reduce("", (all, row) -> all + row.split("\\|")[1]);
         assertThat(find("`(.*?)`", rows)).isEqualTo(names).contains("fencelock.collection");

@@ -22,6 +22,8 @@ import org.springframework.util.StringUtils;
  */
 final class ClientFactory {
     private static final String REDIS = "org.springframework.data.redis.connection.";
+    private static final String SET_URL =
+            ". Set fencelock.url to the server that keeps the locks, such as redis://host:6379";
 
     private final ApplicationContext context;
 
@@ -32,11 +34,17 @@ final class ClientFactory {
     /** Returns a client whose server may start later. Fails unless that server is certain. */
     static Fencelock connect(FencelockProperties properties, ApplicationContext context) {
         String url = properties.getUrl();
+        rejectPlaceholder("fencelock.prefix", properties.getPrefix());
+        if (StringUtils.startsWithIgnoreCase(url, "memory:")) {
+            return connectToMemory(url, properties.getPrefix());
+        }
+        rejectPlaceholder("fencelock.collection", properties.getCollection());
         if (StringUtils.hasText(url)) {
             return connect(url, properties, "fencelock.url");
         } else if (url != null) {
             // An empty URL is usually a missing secret. Other services keep their locks at the real URL.
-            throw needsUrl("The property fencelock.url or the variable FENCELOCK_URL is empty");
+            throw new InvalidArgumentException(
+                    "the property fencelock.url or the variable FENCELOCK_URL is empty" + SET_URL);
         }
         try {
             return connect(urlOf(context), properties, "Spring Boot's properties");
@@ -45,11 +53,24 @@ final class ClientFactory {
                 // A URL wouldn't fix these properties.
                 throw error;
             }
-            throw needsUrl("fencelock can't use the application's own server: " + error.getMessage());
+            String reason = "fencelock can't use the application's own server: " + error.getMessage();
+            throw new InvalidConfigurationPropertyValueException("fencelock.url", null, reason + SET_URL);
         }
     }
 
+    /** Ignores the properties of a server, so that a test only has to change the URL. */
+    private static Fencelock connectToMemory(String url, String prefix) {
+        FencelockProperties used = new FencelockProperties();
+        used.setPrefix(prefix);
+        Fencelock client = connect(url, used, "fencelock.url");
+        LogFactory.getLog(ClientFactory.class)
+                .warn("fencelock keeps its locks in memory, so they exclude no other process. Outside of tests,"
+                        + " set fencelock.url to a server");
+        return client;
+    }
+
     private static Fencelock connect(String url, FencelockProperties properties, String origin) {
+        rejectPlaceholder("the URL from " + origin, ServerUrl.withoutPasswords(url));
         ClientOptions options =
                 ClientOptions.defaults().username(properties.getUsername()).password(properties.getPassword());
         if (StringUtils.hasText(properties.getReplicas())) {
@@ -69,9 +90,15 @@ final class ClientFactory {
         return client;
     }
 
-    private static RuntimeException needsUrl(String reason) {
-        String fix = ". Set fencelock.url to the server that keeps the locks, such as redis://host:6379";
-        return new InvalidConfigurationPropertyValueException("fencelock.url", null, reason + fix);
+    /**
+     * Fails if Spring Boot has kept a placeholder as text, which would give this instance its own locks.
+     * Spring Boot's own exception isn't used, because its report shows the property's value from every source.
+     */
+    private static void rejectPlaceholder(String setting, String value) {
+        if (value != null && value.contains("${")) {
+            throw new InvalidArgumentException(
+                    setting + " has an unresolved placeholder ${...}. Set its property or environment variable");
+        }
     }
 
     /** Never prefers one server to the other, because a new dependency would then move the locks. */

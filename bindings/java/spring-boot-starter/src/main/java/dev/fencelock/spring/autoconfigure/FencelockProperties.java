@@ -15,7 +15,8 @@ public class FencelockProperties {
 
     /**
      * URL of the backend that keeps the locks, such as redis://localhost:6379. Defaults to the
-     * server in Spring Boot's properties for Redis or MongoDB.
+     * server in Spring Boot's properties for Redis or MongoDB. With memory:, which is for tests, the
+     * properties replicas, collection, username and password are ignored.
      */
     private String url;
 

@@ -21,6 +21,9 @@ final class ServerUrl {
             "(?i)(tls|ssl|authSource|replicaSet|directConnection|srvServiceName)=.*|authMechanism=(SCRAM.*|PLAIN)";
     private static final String UNSUPPORTED_OPTION = "(?i)(tls|ssl|auth|proxy|loadBalanced).*(?<!=false)";
 
+    /** MongoDB's {@code authMechanismProperties} can contain a session token. */
+    private static final String PASSWORD_OPTION = "(?i)[?&]([\\w.]*pass(word)?|authMechanismProperties)=[^&]*";
+
     private final BeanWrapper properties;
     private final List<String> options = new ArrayList<>();
 
@@ -159,6 +162,14 @@ final class ServerUrl {
             encoded.append(isPlain ? String.valueOf((char) each) : String.format("%%%02X", each));
         }
         return encoded.toString();
+    }
+
+    /**
+     * Returns the URL without its passwords, for checks but not for messages. If the text before the
+     * last {@code @} isn't all credentials, the core rejects the URL.
+     */
+    static String withoutPasswords(String url) {
+        return url.replaceFirst("(?s)^([^/]*//[^:/?#]*:).*@", "$1@").replaceAll(PASSWORD_OPTION, "");
     }
 
     /** Returns the URL without its credentials, and with only those options that say where the locks are. */
