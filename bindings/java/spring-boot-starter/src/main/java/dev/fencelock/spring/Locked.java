@@ -11,7 +11,7 @@ import java.lang.annotation.Target;
  * Runs a method under a lock, which lasts until the method's transaction has ended.
  *
  * <pre>{@code
- * @Locked(value = "product/#{#id}", fence = true)
+ * @Locked("product/#{#id}")
  * @Transactional
  * public Order buy(long id) { … }
  * }</pre>
@@ -69,6 +69,10 @@ public @interface Locked {
      *   <li>{@code Instant}, {@code LocalDate}, {@code LocalDateTime}, {@code LocalTime}, {@code
      *       YearMonth} and {@code Year}, in ISO 8601
      * </ul>
+     *
+     * <p>The metrics count a lock under its name up to the first slash or colon. A constant name with
+     * neither, such as {@code nightly}, is its own group if it is the method's only name and is {@linkplain
+     * dev.fencelock.LockOptions#group a valid group}.
      *
      * @return one or more names such as <code>product/#{#id}</code>
      */

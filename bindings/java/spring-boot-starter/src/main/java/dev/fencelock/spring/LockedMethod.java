@@ -5,6 +5,7 @@ import dev.fencelock.InvalidArgumentException;
 import dev.fencelock.LockOptions;
 import dev.fencelock.spring.autoconfigure.FencelockProperties;
 import java.lang.reflect.Method;
+import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Arrays;
@@ -33,6 +34,8 @@ import org.springframework.scheduling.annotation.Async;
 
 /** The parsed and checked {@link Locked} of one method. It can only be used if it has no mistakes. */
 final class LockedMethod {
+    private static final int MAX_GROUP_BYTES = 256;
+
     final Method method;
     final LockSettings settings;
     final boolean isAsync;
@@ -147,6 +150,9 @@ final class LockedMethod {
                 .minHold(parseTime("minHold", locked.minHold()))
                 .maxHold(parseTime("maxHold", locked.maxHold()))
                 .fair(locked.fair());
+        if (names.size() == 1 && isOwnGroup(names.get(0))) {
+            options = options.group(names.get(0).pattern());
+        }
         if (locked.shared()) {
             options = options.shared();
         }
@@ -161,6 +167,15 @@ final class LockedMethod {
         }
         Duration timeout = parseTime("timeout", locked.timeout());
         return new LockSettings(options, locked.shared(), locked.fence(), timeout, locked.skipIfLocked());
+    }
+
+    /** Returns true for a valid group that the core would leave without one, although it can't be an id. */
+    private static boolean isOwnGroup(NameTemplate name) {
+        String text = name.pattern();
+        return name.isConstant()
+                && !text.matches("(?s)[^/:]+[/:].*")
+                && text.getBytes(StandardCharsets.UTF_8).length <= MAX_GROUP_BYTES
+                && text.chars().noneMatch(Character::isISOControl);
     }
 
     /** Returns null for an empty text, and for a mistake. */

@@ -61,6 +61,11 @@ final class NameTemplate {
                 .collect(Collectors.joining());
     }
 
+    /** Returns true if the name has no expression. */
+    boolean isConstant() {
+        return parts.stream().noneMatch(SpelExpression.class::isInstance);
+    }
+
     /** Returns the names for one call: one, or one for each element of a collection. */
     List<String> evaluate(EvaluationContext context) {
         List<String> names = Collections.singletonList("");
