@@ -78,7 +78,7 @@ version-oldest-pypi: tools-mongodb tools-mysql
 	$(VENV)/uv pip install --quiet --system-certs --python $(VERSION_FOLDER)/bin/python --reinstall-package fencelock \
 		target/wheels/dev/fencelock-*.whl -r tests/oldest-requirements.txt
 	cd bindings/python && FENCELOCK_TEST_TIER=all $(SERVERS) redis,mongodb,postgresql,mariadb,mysql $(VERSION_FOLDER)/bin/python -m pytest \
-		--junitxml=$(REPORTS)/pytest.xml $(patsubst %,tests/test_%.py,diagnostics eventlet gevent redis_clients scenarios transaction_drivers) \
+		--junitxml=$(REPORTS)/pytest.xml $(patsubst %,tests/test_%.py,diagnostics eventlet gevent prometheus redis_clients scenarios transaction_drivers) \
 		-k 'not ($(NOT_WITH_OLDEST))'
 
 # Runs in a copy of the two packages, so that their imports find the old libraries.

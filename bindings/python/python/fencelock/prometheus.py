@@ -7,9 +7,16 @@
 It needs the package ``prometheus-client``.
 """
 
-from collections.abc import Iterator
+import atexit
+import logging
+import os
+from _thread import start_new_thread
+from collections.abc import Callable, Iterator
+from threading import Lock
+from time import sleep
+from weakref import WeakKeyDictionary
 
-from prometheus_client import REGISTRY, CollectorRegistry
+from prometheus_client import REGISTRY, CollectorRegistry, Gauge
 from prometheus_client.core import (
     CounterMetricFamily,
     GaugeMetricFamily,
@@ -22,9 +29,88 @@ from ._client import Client
 from ._info import Histogram
 
 
-def register(client: Client, registry: CollectorRegistry = REGISTRY) -> None:
-    """Adds the stats of ``client`` to ``registry``, by group of locks."""
-    registry.register(_StatsCollector(client))
+def register(client: Client, registry: CollectorRegistry = REGISTRY) -> Callable[..., None]:
+    """Adds the stats of ``client`` to ``registry``, by group of locks, unless they are there.
+
+    In prometheus-client's multiprocess mode, a thread also copies them to that library's files,
+    once a second and at exit. Returns a function that copies them at once, for workers that run no
+    exit functions. It ignores its arguments, and does nothing without that mode.
+    """
+    clients = _registered.setdefault(registry, set())
+    if client not in clients:
+        registry.register(_StatsCollector(client))
+        clients.add(client)
+    if "PROMETHEUS_MULTIPROC_DIR" in os.environ or "prometheus_multiproc_dir" in os.environ:
+        _copier.add(client)
+    return _copier.copy
+
+
+class _Copier:
+    """Copies the growth of each sample into a gauge, because the multiprocess mode only adds up
+    the library's own metrics, and its histograms can't take whole buckets."""
+
+    def __init__(self) -> None:
+        self._mutex = Lock()
+        self._gauges: dict[str, Gauge] = {}
+        self._copied: dict[Client, dict[tuple[str, ...], float]] = {}
+
+    def add(self, client: Client) -> None:
+        with self._mutex:
+            if not self._copied:
+                start_new_thread(self._run, ())
+                atexit.register(self.copy)
+                if hasattr(os, "register_at_fork"):
+                    # A fork during a copy would leave the library's mutex locked in the child.
+                    os.register_at_fork(
+                        before=lambda: self._mutex.acquire(),
+                        after_in_parent=lambda: self._mutex.release(),
+                        after_in_child=self._restart,
+                    )
+            self._copied.setdefault(client, {})
+
+    def _restart(self) -> None:
+        self._mutex = Lock()
+        self._copied = {client: {} for client in self._copied}  # a child's stats begin at zero
+        # `Thread.start` would wait, and gevent would run the parent's requests meanwhile.
+        start_new_thread(self._run, ())
+
+    def _run(self) -> None:
+        while True:
+            sleep(1)
+            self.copy()
+
+    def copy(self, *_: object, **__: object) -> None:
+        try:
+            with self._mutex:
+                for client, copied in self._copied.items():
+                    for family in _StatsCollector(client).collect():
+                        self._copy_family(family, copied)
+        except (OSError, ValueError) as error:
+            logging.getLogger("fencelock").warning(_COPY_FAILED, error)
+
+    def _copy_family(self, family: Metric, copied: dict[tuple[str, ...], float]) -> None:
+        for name, labels, value, *_ in family.samples:
+            if name not in self._gauges:
+                self._gauges[name] = Gauge(
+                    name,
+                    family.documentation,
+                    labels,
+                    registry=None,
+                    # A sum outlives its worker, so a total never falls.
+                    multiprocess_mode="livesum" if family.type == "gauge" else "sum",
+                )
+            key = (name, *labels.values())
+            if value != copied.get(key):
+                self._gauges[name].labels(**labels).inc(value - copied.get(key, 0))
+                copied[key] = value
+
+
+_COPY_FAILED = (
+    "cannot copy the metrics: %s; they need prometheus-client 0.15 or later, "
+    "and a writable folder in PROMETHEUS_MULTIPROC_DIR"
+)
+_registered: WeakKeyDictionary[CollectorRegistry, set[Client]] = WeakKeyDictionary()
+_copier = _Copier()
 
 
 class _StatsCollector(Collector):

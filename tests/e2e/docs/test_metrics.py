@@ -1,0 +1,202 @@
+"""The metrics of a Python service count all of its workers, if it follows operate.md."""
+
+import fcntl
+import json
+import os
+import signal
+import socket
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from pathlib import Path
+from urllib.request import urlopen
+
+import pages
+import programs
+import pytest
+from prometheus_client import CollectorRegistry
+from prometheus_client.multiprocess import MultiProcessCollector
+from services import Service, wait_until
+
+pytestmark = pytest.mark.slow
+
+WORKERS = 4
+GUNICORN = "gunicorn --bind=127.0.0.1:{} --timeout=0 --no-control-socket scraped_service:wsgi"
+UVICORN = "uvicorn --port={} --timeout-worker-healthcheck=600 scraped_service:asgi"
+MARK_DEAD = """
+from prometheus_client import multiprocess
+
+def child_exit(server, worker):
+    multiprocess.mark_process_dead(worker.pid)
+"""
+
+
+def free_port() -> int:
+    with socket.create_server(("127.0.0.1", 0)) as probe:
+        return int(probe.getsockname()[1])
+
+
+def listens(port: int) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
+def get(port: int, path: str) -> str:
+    with urlopen(f"http://127.0.0.1:{port}/{path}", timeout=programs.LIMIT) as reply:
+        return str(reply.read().decode())
+
+
+@pytest.fixture
+def samples(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> CollectorRegistry:
+    """Turns the multiprocess mode on for the programs that the test starts, and reads it."""
+    (folder := tmp_path / "metrics").mkdir()
+    monkeypatch.setenv("PROMETHEUS_MULTIPROC_DIR", str(folder))
+    registry = CollectorRegistry()
+    MultiProcessCollector(registry)  # type: ignore[no-untyped-call]
+    return registry
+
+
+def total(samples: CollectorRegistry, series: str) -> float | None:
+    return samples.get_sample_value(f"fencelock_{series}", {"group": "order"})
+
+
+class Workers:
+    """stubs/scraped_service.py in an application server."""
+
+    def __init__(self, service: Service, command: str, url: str, hooks: str = MARK_DEAD) -> None:
+        (service.folder / "url").write_text(url)
+        service.write("gunicorn.conf.py", hooks)
+        self.service, self.port = service, free_port()
+        arguments = [*command.format(self.port).split(), f"--workers={WORKERS}"]
+        self.process = service.python("-m", *arguments)
+        wait_until(lambda: listens(self.port))
+
+    @contextmanager
+    def all_in_a_lock(self) -> Iterator[list[int]]:
+        """Lets each worker hold one lock during the block, and yields their process ids."""
+        before = len(self.service.events("blocked"))
+        with ThreadPoolExecutor(WORKERS) as pool, (self.service.folder / "gate").open("w") as gate:
+            fcntl.flock(gate, fcntl.LOCK_EX)
+            replies, workers = [], []
+            for number in range(WORKERS):
+                replies.append(pool.submit(get, self.port, "block"))
+                workers.append(self.service.wait_for("blocked", before + number + 1))
+            assert len(set(workers)) == WORKERS
+            yield workers
+        assert [int(reply.result()) for reply in replies] == workers
+
+    def work_and_replace_one(self) -> int:
+        """Uses each worker before and after one is replaced, and returns the number of acquires."""
+        with self.all_in_a_lock():
+            pass
+        replaced = int(get(self.port, "work"))
+        os.kill(replaced, signal.SIGTERM)
+        wait_until(lambda: not Path(f"/proc/{replaced}").exists())
+        with self.all_in_a_lock():
+            return 2 * WORKERS + 1
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        *(
+            f"{GUNICORN} -k {kind}{how}"
+            for kind in ("sync", "gevent")
+            for how in ("", " --preload")
+        ),
+        UVICORN,
+    ],
+    ids=["sync", "sync-preload", "gevent", "gevent-preload", "uvicorn"],
+)
+def test_a_web_server_counts_each_acquire_also_of_a_replaced_worker(
+    service: Service, samples: CollectorRegistry, command: str
+) -> None:
+    workers = Workers(service, command, service.url)
+    acquires = workers.work_and_replace_one()
+    wait_until(lambda: total(samples, "use_time_seconds_count") == acquires)
+    get(workers.port, "work")
+    workers.process.terminate()
+    workers.process.wait(programs.LIMIT)
+    assert total(samples, "use_time_seconds_count") == acquires + 1
+    assert not total(samples, "leases")
+
+
+def test_a_killed_worker_of_gunicorn_holds_no_lock_in_the_metrics(
+    service: Service, samples: CollectorRegistry
+) -> None:
+    workers = Workers(service, GUNICORN, service.url)
+    with pytest.raises(ConnectionError), workers.all_in_a_lock() as ids:
+        wait_until(lambda: total(samples, "leases") == WORKERS)
+        os.kill(ids[0], signal.SIGKILL)
+        wait_until(lambda: total(samples, "leases") == WORKERS - 1)
+
+
+TASKS = """
+import fencelock
+from celery import Celery
+from steps import report
+
+client = fencelock.connect("redis://127.0.0.1/")
+app = Celery(broker="redis://127.0.0.1/")
+app.conf.broker_transport_options = {{"global_keyprefix": {prefix!r}}}
+app.conf.worker_enable_remote_control = False
+
+@app.task
+def ship(order):
+    with client.lock(f"order/{{order}}"):
+        report("shipped")
+"""
+
+
+def test_celery_counts_each_task_of_children_that_it_replaces(
+    service: Service, samples: CollectorRegistry
+) -> None:
+    recipe = pages.code("core/docs/operate.md", "python", "Several Python workers")
+    service.write("tasks.py", TASKS.format(prefix=service.prefix), recipe)
+    assert service.python("-c", "import tasks\nfor n in range(20): tasks.ship.delay(n)").wait() == 0
+    options = ["--concurrency=4", "--max-tasks-per-child=3"]
+    worker = service.python("-m", "celery", "-A", "tasks", "worker", *options)
+    service.wait_for("shipped", 20)
+    worker.terminate()
+    assert worker.wait(programs.LIMIT) == 0
+    assert len({child for _, child in service.reports()}) > 4
+    assert total(samples, "use_time_seconds_count") == 20
+
+
+OPENTELEMETRY = """
+import uuid
+import fencelock.opentelemetry
+from opentelemetry.sdk.metrics import MeterProvider, export
+from opentelemetry.sdk.resources import Resource
+
+def post_worker_init(worker):
+    from scraped_service import client
+
+    exporter = export.ConsoleMetricExporter(
+        out=open(f"exported-{worker.pid}", "w"), formatter=lambda data: data.to_json(None) + "\\n"
+    )
+    resource = Resource.create({"service.instance.id": str(uuid.uuid4())})
+    provider = MeterProvider([export.PeriodicExportingMetricReader(exporter)], resource)
+    fencelock.opentelemetry.instrument(client, provider)
+"""
+
+
+def test_with_opentelemetry_the_sum_over_the_instances_counts_each_acquire(
+    service: Service,
+) -> None:
+    workers = Workers(service, f"{GUNICORN} --preload", service.url, hooks=OPENTELEMETRY)
+    acquires = workers.work_and_replace_one()
+    workers.process.terminate()
+    workers.process.wait(programs.LIMIT)
+    # Like a metrics server, this keeps the last value of each instance.
+    counts = {
+        sent["resource"]["attributes"]["service.instance.id"]: point["count"]
+        for file in service.folder.glob("exported-*")
+        for line in file.read_text().splitlines()
+        for sent in json.loads(line)["resource_metrics"]
+        for scope in sent["scope_metrics"]
+        for metric in scope["metrics"]
+        if metric["name"] == "fencelock.use_time"
+        for point in metric["data"]["data_points"]
+    }
+    assert (len(counts), sum(counts.values())) == (WORKERS + 1, acquires)
