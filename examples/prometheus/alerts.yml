@@ -1,0 +1,28 @@
+# Alerts for services in Python and Spring. Name this file in the `rule_files` of your Prometheus.
+#
+# A group's series appear when a process first uses that group, so a count may begin at 1, which
+# `increase` doesn't see. The second line of each rule therefore finds series that are new.
+groups:
+  - name: fencelock
+    rules:
+      - alert: FencelockLockLost
+        expr: |
+          increase(fencelock_lost_total[5m]) > 0
+          or (fencelock_lost_total > 0 unless last_over_time(fencelock_lost_total[1d] offset 5m))
+        labels:
+          severity: critical
+        annotations:
+          summary: '{{ $labels.instance }} lost a lock of the group "{{ $labels.group }}" ({{ $labels.reason }})'
+          runbook_url: ../../core/docs/operate.md#locks-are-lost
+
+      # An acquire only fails in this way after its own retries, so the rule doesn't wait any longer.
+      - alert: FencelockServerUnavailable
+        expr: |
+          increase(fencelock_wait_time_seconds_count{outcome="unavailable"}[5m]) > 0
+          or (fencelock_wait_time_seconds_count{outcome="unavailable"} > 0
+            unless last_over_time(fencelock_wait_time_seconds_count{outcome="unavailable"}[1d] offset 5m))
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.instance }} cannot use the lock server for the group "{{ $labels.group }}"'
+          runbook_url: ../../core/docs/operate.md#the-server-is-unavailable
