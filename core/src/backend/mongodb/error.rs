@@ -159,8 +159,8 @@ impl Deployment {
             // 13 is Unauthorized. 11, 18 and 8000 are UserNotFound, AuthenticationFailed and
             // AtlasError.
             13 => self.auth_error(&format!(
-                "rejected a command ({}); grant this user find, insert and update on the lock \
-                 collection (fencelock.locks by default), or add the same \
+                "rejected a command ({}); grant this user find, insert, update, changeStream and \
+                 createIndex on the lock collection (fencelock.locks by default), or add the same \
                  fl.collection=DATABASE.fencelock_locks to the URL of every service",
                 text.split(" to execute command").next().unwrap_or_default()
             )),

@@ -4,12 +4,13 @@
 //! - With `changeStream`, waiters are notified of a handover. Without it, they poll.
 //! - With `createIndex`, the server deletes documents that weren't used for a day.
 
+use fencelock::Safety;
 use fencelock_testkit::mongodb::{MongoReplicaSet, MongoServer};
 use mongodb::bson::{Document, doc};
 
 use super::*;
 
-const ACTIONS: [&str; 4] = ["find", "insert", "update", "changeStream"];
+const ACTIONS: [&str; 5] = ["find", "insert", "update", "changeStream", "createIndex"];
 
 /// Returns the commands that the documentation shows, so that the tests cover them.
 fn documented_commands() -> [Document; 2] {
@@ -71,8 +72,10 @@ async fn the_minimum_role_is_enough_and_each_missing_permission_is_reported_at_a
             client.lock("b").unwrap().try_acquire().await.unwrap_err(),
         ] {
             assert_eq!(error.kind().code(), "AUTH_FAILED", "{missing}: {error}");
-            assert!(error.to_string().contains("find, insert and update"), "{error}");
+            assert!(ACTIONS.iter().all(|action| error.to_string().contains(action)), "{error}");
         }
+        let outage = client.guarantees().await.unwrap().remove(1);
+        assert!(outage.safety == Safety::Risk && outage.text.contains("grant"), "{outage:?}");
     }
     // The password is rejected when the client connects. No message shows the password.
     let url = set.url_as("all", "hunter2");
@@ -84,6 +87,24 @@ async fn the_minimum_role_is_enough_and_each_missing_permission_is_reported_at_a
     let client = Client::connect(&url).await.unwrap();
     let error = client.lock("b").unwrap().acquire().await.unwrap_err();
     assert_eq!(error.kind().code(), "AUTH_FAILED", "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_documented_role_gets_the_index_that_deletes_unused_locks() {
+    let server = tokio::task::block_in_place(|| {
+        let server = MongoServer::start_with_auth();
+        documented_commands().into_iter().for_each(|command| drop(server.admin(command)));
+        server
+    });
+    let url = format!("mongodb://fencelock:secret@{}/?authSource=admin", server.host());
+    let client = Client::connect(&url).await.unwrap();
+    client.lock("a").unwrap().acquire().await.unwrap().release().await.unwrap();
+    let root = mongodb::Client::with_uri_str(server.url()).await.unwrap();
+    let locks = root.database("fencelock").collection::<Document>("locks");
+    wait_until("the TTL index", || async {
+        locks.list_index_names().await.unwrap().iter().any(|name| name == "fencelock_purge")
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
