@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::backend::{Backend, ReplyFuture, reply_within};
 use crate::config::url::BackendUrl;
-use crate::diagnostics::guarantees::Guarantee;
+use crate::diagnostics::guarantees::{Guarantee, Safety};
 use crate::diagnostics::info::LockInfo;
 use crate::diagnostics::stats::Stats;
 use crate::error::{Error, ErrorKind, Result};
@@ -202,13 +202,31 @@ impl Client {
     /// Reports whether locks in this deployment survive events such as a restart, a failover or
     /// memory pressure. Cancel-safe.
     ///
-    /// The report is based on what the servers disclose, so some entries may be unknown.
+    /// The report is based on what the servers disclose, so some entries may be unknown. The call
+    /// also acquires and releases the lock `fencelock-doctor`, and reports a failure as a risk.
     ///
     /// `connect` logs a warning if the servers are configured to evict held locks.
     pub async fn guarantees(&self) -> Result<Vec<Guarantee>> {
         let mut all = self.read(|backend| backend.guarantees()).await?;
+        let has_outage = all.iter().any(|it| it.subject == "outage" && it.safety == Safety::Risk);
+        if !has_outage && let Err(error) = self.try_test_lock().await {
+            self.handle.inner()?.check_usable()?;
+            let text = format!("The test lock failed: {error}.");
+            all.push(Guarantee::new("outage", Safety::Risk, text));
+        }
         all.extend(self.handle.url().skips_certificate_check().then(Guarantee::unchecked_tls));
-        Ok(all)
+        Ok(Guarantee::worst_per_subject(all))
+    }
+
+    /// Finds what no setting shows, such as a missing permission or a server that rejects writes.
+    async fn try_test_lock(&self) -> Result<()> {
+        let ttl = LockOptions::new().ttl.min(self.handle.settings().longest_ttl);
+        let lock = self.lock_with("fencelock-doctor", LockOptions::new().ttl(ttl))?;
+        lock.spec().skip_stats(self.handle.inner()?);
+        match lock.try_acquire().await? {
+            Some(lease) => lease.release_after_block().await,
+            None => Ok(()),
+        }
     }
 
     /// Returns this client's statistics by group, without any I/O. They cover only this process.

@@ -73,7 +73,8 @@ pub(crate) enum Command {
     /// Check whether a server's settings are safe for locks, and suggest fixes
     ///
     /// Checks persistence, memory limits, replicas, clocks and sessions, as far as the server
-    /// reveals them. The exit code is 1 if locks can be lost.
+    /// reveals them, and tries a test lock. The exit code is 1 if locks can be lost or can't be
+    /// acquired.
     Doctor {
         /// Backend URL. The default is --url or FENCELOCK_URL
         #[arg(value_name = "URL")]

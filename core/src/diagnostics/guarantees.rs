@@ -2,6 +2,10 @@
 
 use std::fmt;
 
+/// The remedy for clocks that differ.
+pub(crate) const SYNCHRONIZE_CLOCKS: &str =
+    "keep the clocks of all servers and this machine synchronized, for example with chrony";
+
 /// One risk to a deployment, such as a restart, and its effect on locks. See
 /// [`Client::guarantees`](crate::Client::guarantees).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,8 +30,8 @@ pub enum Safety {
     Safe,
     /// The server didn't disclose the settings that determine this risk.
     Unknown,
-    /// A lock can be lost early, so two holders may have it for a while. A quorum also reports this
-    /// if one of its servers isn't voting.
+    /// A lock can be lost early, so two holders may have it for a while, or no lock can be
+    /// acquired. A quorum also reports this if one of its servers isn't voting.
     Risk,
 }
 

@@ -46,6 +46,11 @@ impl LockSpec {
         Ok(LockSpec { names, options, resumes: None, counters: OnceLock::new() })
     }
 
+    /// Keeps this lock out of the client's statistics.
+    pub(crate) fn skip_stats(&self, client: &ClientInner) {
+        let _ = self.counters.set((client.pid, vec![Arc::default(); self.names.len()]));
+    }
+
     /// Acquires the lock. Returns `None` if `mode` is [`AcquireMode::Try`] and the lock isn't free.
     /// A resume returns `None` if its lease has ended.
     pub(crate) async fn acquire(

@@ -10,6 +10,7 @@ on_each_backend!(
     #[ignore = "slow: make test-core"]
     a_timeout_names_the_holder_and_the_queue_position_slow,
     a_single_attempt_names_the_holder,
+    the_test_lock_of_guarantees_is_released_and_not_counted,
     #[ignore = "slow: make test-core"]
     stats_count_waits_and_leases_slow,
 );
@@ -58,6 +59,14 @@ async fn a_single_attempt_names_the_holder(fixture: Fixture) {
     assert_eq!(error.ahead(), Some(0));
     let text = error.to_string();
     assert!(text.starts_with("lock \"a\": not free; held by \"nightly report\""), "{text}");
+}
+
+async fn the_test_lock_of_guarantees_is_released_and_not_counted(fixture: Fixture) {
+    let client = fixture.client().await;
+    let found = client.guarantees().await.unwrap();
+    assert!(!found.iter().any(|one| one.text.contains("fencelock-doctor")), "{found:?}");
+    assert!(client.stats().is_empty());
+    wait_until("the release", || async { client.list().await.unwrap().is_empty() }).await;
 }
 
 fn group_stats(client: &Client, group: &str) -> Stats {

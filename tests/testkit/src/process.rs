@@ -89,6 +89,11 @@ impl ServerProcess {
         self.is_running.store(true, Ordering::SeqCst);
     }
 
+    /// Adds arguments to the command, which take effect at the next restart.
+    pub fn add_arguments(&mut self, arguments: &[&str]) {
+        self.command.args(arguments);
+    }
+
     /// Returns true if the test has neither killed nor frozen the process.
     pub fn is_running(&self) -> bool {
         self.is_running.load(Ordering::SeqCst)

@@ -168,19 +168,3 @@ fn top_shows_each_lock_with_its_waiters() {
     drop(leases);
     waiter.join().unwrap().unwrap();
 }
-
-#[test]
-#[ignore = "needs a server: make test-cli"]
-fn doctor_prints_the_guarantees_and_fails_if_locks_can_be_lost() {
-    let fixture = Fixture::file();
-    let finished = fixture.run(&["doctor"]);
-    assert!(finished.code() == 0 && finished.output.starts_with("safe     reach "), "{finished:?}");
-    // The test servers don't save anything to disk.
-    let redis = Fixture::server("REDIS");
-    let finished = fixture.run(&["doctor", &redis.url]);
-    assert!(finished.code() == 1 && finished.output.contains("risk     restart "), "{finished:?}");
-    assert!(finished.output.contains("Fix: redis-cli CONFIG SET appendonly yes"), "{finished:?}");
-    let finished = redis.run(&["doctor", "--json"]);
-    let found: Value = serde_json::from_str(&finished.output).unwrap();
-    assert_eq!((&found[0]["subject"], &found[0]["safety"]), (&json!("restart"), &json!("risk")));
-}

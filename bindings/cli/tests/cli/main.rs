@@ -6,6 +6,7 @@
 mod fixture;
 
 mod admin;
+mod doctor;
 mod exclusion;
 mod flock;
 mod leftovers;

@@ -6,7 +6,7 @@ use mongodb::bson::{Document, rawdoc};
 
 use super::MongoDbInner;
 use crate::diagnostics::describe::HumanDuration;
-use crate::diagnostics::guarantees::{Guarantee, Safety};
+use crate::diagnostics::guarantees::{Guarantee, SYNCHRONIZE_CLOCKS, Safety};
 use crate::error::Result;
 use crate::runtime::clock::unix_micros;
 
@@ -36,7 +36,7 @@ fn check_outage_tolerance(hello: &Document) -> Guarantee {
     let count = |field: &str| hello.get_array(field).map_or(0, Vec::len);
     let (data, arbiters) = (count("hosts") + count("passives"), count("arbiters"));
     let new = |text: String| Guarantee::new("outage", Safety::Safe, text);
-    let three = "use a replica set with three data-bearing members";
+    let three = "use a replica set with three data-bearing members and no arbiter";
     match (data, arbiters) {
         (0, _) => new(
             "This is a standalone server, so no lock can be acquired while it is down. Waiters \
@@ -77,8 +77,7 @@ fn check_clock_skew(skew: Duration) -> Guarantee {
         "The primary's clock differs from this machine's by {}. If the members differ by that much, a failover can end locks early.",
         HumanDuration(skew)
     );
-    Guarantee::new("clock", Safety::Risk, text)
-        .with_remedy("check each member's clock with chronyc tracking")
+    Guarantee::new("clock", Safety::Risk, text).with_remedy(SYNCHRONIZE_CLOCKS)
 }
 
 #[cfg(test)]

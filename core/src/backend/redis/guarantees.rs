@@ -8,7 +8,7 @@ use super::transport::manager::ConnectionManager;
 use super::{RedisInner, Route};
 use crate::config::replicas::Replicas;
 use crate::diagnostics::describe::HumanDuration;
-use crate::diagnostics::guarantees::{Guarantee, Safety};
+use crate::diagnostics::guarantees::{Guarantee, SYNCHRONIZE_CLOCKS, Safety};
 use crate::error::Result;
 use crate::runtime::clock::unix_micros;
 
@@ -114,7 +114,7 @@ impl RedisInner {
                  replication."
                     .into(),
             )
-            .with_remedy("add fl.replicas=auto to the URL"),
+            .with_remedy("set fl.replicas=auto in the URL"),
             Replicas::Auto if replicas == 0 => new(
                 Safety::Safe,
                 "No replica is connected, so locks don't wait for one. If you have a disconnected \
@@ -128,13 +128,13 @@ impl RedisInner {
                     .into(),
             ),
             Replicas::Count(required) if replicas < u64::from(required) => new(
-                Safety::Safe,
+                Safety::Risk,
                 format!(
                     "An acquire waits for {required} replicas, but the server has {replicas}, so \
                      no lock can be acquired."
                 ),
             )
-            .with_remedy(format!("set fl.replicas to auto or {replicas}, or add replicas")),
+            .with_remedy("set fl.replicas=auto in the URL, or add replicas"),
             Replicas::Count(required) => new(
                 Safety::Safe,
                 format!(
@@ -150,6 +150,17 @@ fn unknown(subject: &'static str, what: &str) -> Guarantee {
     Guarantee::new(subject, Safety::Unknown, format!("The server doesn't report {what}."))
 }
 
+/// Returns the steps that change a setting now and after a restart. `CONFIG SET` must come first,
+/// because a Redis that finds `appendonly yes` only at its start ignores its snapshot.
+/// `CONFIG REWRITE` would fail without a writable file, as in most containers.
+fn lasting_remedy(setting: &str) -> String {
+    format!(
+        "first run `CONFIG SET {setting}` on each server and replica, then add `{setting}` to its \
+         redis.conf or `--{setting}` to its command line; where CONFIG isn't allowed, use your \
+         provider's settings"
+    )
+}
+
 fn restart_guarantee(info: &ServerInfo, fsync: Option<String>) -> Guarantee {
     if info.field("aof_enabled").is_empty() {
         return unknown("restart", "whether it persists its data");
@@ -158,15 +169,18 @@ fn restart_guarantee(info: &ServerInfo, fsync: Option<String>) -> Guarantee {
     if info.numeric_field("aof_enabled") == 0 {
         let text = "A restart loses all locks acquired since the last snapshot, so a lock can \
                     have two holders for a while.";
-        return new(Safety::Risk, text).with_remedy("redis-cli CONFIG SET appendonly yes");
+        return new(Safety::Risk, text).with_remedy(lasting_remedy("appendonly yes"));
     }
     match fsync.as_deref() {
-        Some("always") => new(Safety::Safe, "A restart keeps all locks."),
+        Some("always") => {
+            new(Safety::Safe, "A restart keeps all locks, if Redis starts with these settings.")
+        }
         _ => new(
             Safety::Safe,
-            "A restart keeps all locks. If the whole machine crashes, the last second may be lost.",
+            "A restart keeps all locks, if Redis starts with appendonly yes. A crash can lose the \
+             newest locks, unless appendfsync is always.",
         )
-        .with_remedy("redis-cli CONFIG SET appendfsync always"),
+        .with_remedy(lasting_remedy("appendfsync always")),
     }
 }
 
@@ -192,7 +206,7 @@ fn memory_guarantee(info: &ServerInfo) -> Guarantee {
                 "When its memory is full, the server evicts held locks (maxmemory-policy {policy})."
             ),
         )
-        .with_remedy("redis-cli CONFIG SET maxmemory-policy noeviction"),
+        .with_remedy(lasting_remedy("maxmemory-policy noeviction")),
     }
 }
 
@@ -211,7 +225,7 @@ fn check_clock_skew(server: u64, local: u64) -> Guarantee {
              unless the clock jumps forward."
         ),
     )
-    .with_remedy("check the clocks with chronyc tracking")
+    .with_remedy(SYNCHRONIZE_CLOCKS)
 }
 
 #[cfg(test)]

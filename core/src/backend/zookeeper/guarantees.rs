@@ -26,20 +26,22 @@ impl ZooKeeperInner {
 fn check_session_timeout(requested: Duration, granted: Duration) -> Guarantee {
     let new = |safety, text: String| Guarantee::new("sessions", safety, text);
     let (ttl, time) = (HumanDuration(requested), HumanDuration(granted));
+    let set = |option| {
+        let millis = requested.as_millis();
+        format!("set {option}={millis} in each server's zoo.cfg, and restart them one at a time")
+    };
     if granted < requested {
         let text = format!(
             "The ensemble expires sessions after {time}, not after the default ttl of {ttl}. A \
              holder that pauses for that long loses its locks."
         );
-        new(Safety::Risk, text)
-            .with_remedy(format!("set maxSessionTimeout={} in zoo.cfg", requested.as_millis()))
+        new(Safety::Risk, text).with_remedy(set("maxSessionTimeout"))
     } else if granted > requested {
         let text = format!(
             "The ensemble keeps sessions for at least {time}, so if a holder crashes, others wait \
              for up to twice that long."
         );
-        new(Safety::Safe, text)
-            .with_remedy(format!("set minSessionTimeout={} in zoo.cfg", requested.as_millis()))
+        new(Safety::Safe, text).with_remedy(set("minSessionTimeout"))
     } else {
         new(Safety::Safe, format!("Sessions last as long as the default ttl of {ttl}."))
     }
@@ -52,7 +54,7 @@ fn check_outage_tolerance(servers: usize) -> Guarantee {
             "The URL lists only one server, so this client can't acquire locks while it is down."
                 .into(),
         )
-        .with_remedy("list all servers of the ensemble in the URL"),
+        .with_remedy("use an ensemble of three or more servers, and list them all in the URL"),
         _ => new(format!(
             "Locks keep working while {} of {servers} servers are down.",
             (servers - 1) / 2

@@ -37,7 +37,12 @@ async fn a_failover_is_a_risk_unless_locks_wait_for_replicas() {
     assert_eq!(risks(&format!("{}?fl.replicas=1", pair.url())).await, ["restart"]);
     let sentinel = tokio::task::block_in_place(|| RedisSentinel::start(1));
     assert_eq!(risks(&sentinel.url()).await, ["restart", "failover"]);
-    let found = Client::connect(&sentinel.url()).await.unwrap().guarantees().await.unwrap();
-    assert_eq!(found[2].remedy.as_deref(), Some("add fl.replicas=auto to the URL"));
-    assert_eq!(risks(&format!("{}?fl.replicas=auto", sentinel.url())).await, ["restart"]);
+    for too_few_or_many in ["", "?fl.replicas=2"] {
+        let client = Client::connect(&format!("{}{too_few_or_many}", sentinel.url())).await;
+        let failover = client.unwrap().guarantees().await.unwrap().remove(2);
+        assert_eq!(failover.safety, Safety::Risk, "{failover:?}");
+        let remedy = failover.remedy.unwrap();
+        let option = remedy.split(' ').find(|word| word.starts_with("fl.")).unwrap();
+        assert_eq!(risks(&format!("{}?{option}", sentinel.url())).await, ["restart"]);
+    }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use fencelock::{Client, LockState};
+use fencelock::{Client, LockState, Safety};
 use fencelock_testkit::zookeeper::ZooKeeperServer;
 use zookeeper_client as zk;
 
@@ -120,6 +120,8 @@ async fn the_minimum_permissions_on_the_root_are_enough_and_each_is_needed() {
     let without_create = client(&user, &create_root(&permissions.replace('c', "")).await).await;
     let error = lock(&without_create, "a", ms(2_000)).acquire().await.unwrap_err();
     assert_eq!(error.kind().code(), "AUTH_FAILED", "{error}");
+    let outage = without_create.guarantees().await.unwrap().remove(1);
+    assert!(outage.safety == Safety::Risk && outage.text.contains("CREATE"), "{outage:?}");
     let without_read = client(&user, &create_root(&permissions.replace('r', "")).await).await;
     let lease = lock(&without_read, "a", ms(2_000)).acquire().await.unwrap();
     let error = without_read.list().await.unwrap_err();

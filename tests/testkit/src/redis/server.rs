@@ -139,6 +139,11 @@ impl RedisServer {
         self.wait_until_ready().unwrap();
     }
 
+    /// Adds command-line arguments, which take effect at the next restart.
+    pub fn add_arguments(&mut self, arguments: &[&str]) {
+        self.process.add_arguments(arguments);
+    }
+
     /// Sets the server's clock to the true time plus these seconds.
     pub fn step_clock(&self, seconds: i32) {
         let new = self.process.dir().join("new clock");

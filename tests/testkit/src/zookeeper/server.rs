@@ -143,6 +143,14 @@ impl ZooKeeperServer {
         self.process.wait_until(|| query(self.port.number(), "srvr").is_some()).unwrap();
     }
 
+    /// Adds a line to `zoo.cfg`, restarts the server, and waits until it serves clients.
+    pub fn restart_with(&mut self, line: &str) {
+        let file = std::fs::File::options().append(true).open(self.process.dir().join("zoo.cfg"));
+        writeln!(file.unwrap(), "{line}").unwrap();
+        self.restart();
+        self.wait_until_serving().unwrap();
+    }
+
     /// Restarts the server as if the node had already had this many children.
     pub fn restart_with_counter(&mut self, node: &str, count: u32) {
         self.kill();

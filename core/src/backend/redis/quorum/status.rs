@@ -8,7 +8,7 @@ use super::node::Node;
 use super::replies::{Replies, Wait};
 use crate::backend::redis::scripts::quorum::STATUS;
 use crate::diagnostics::describe::HumanDuration;
-use crate::diagnostics::guarantees::{Guarantee, Safety};
+use crate::diagnostics::guarantees::{Guarantee, SYNCHRONIZE_CLOCKS, Safety};
 use crate::error::{Error, ErrorKind, Result};
 use crate::runtime::clock::{Instant, sleep};
 
@@ -146,7 +146,6 @@ fn check_clocks(replies: &Replies<Status>) -> Option<Guarantee> {
         HumanDuration(lead),
         behind.node.redis.server,
     );
-    let risk = Guarantee::new("clock", Safety::Risk, text)
-        .with_remedy("check the clocks with chronyc tracking");
+    let risk = Guarantee::new("clock", Safety::Risk, text).with_remedy(SYNCHRONIZE_CLOCKS);
     (lead > MAX_CLOCK_SKEW).then_some(risk)
 }

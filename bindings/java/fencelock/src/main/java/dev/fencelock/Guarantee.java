@@ -31,7 +31,7 @@ public final class Guarantee extends Value {
 
     /**
      * {@return {@code safe}, {@code unknown} or {@code risk}} At {@code risk}, a lock can be lost
-     * early, so that two holders overlap.
+     * early, so that two holders overlap, or no lock can be acquired.
      */
     public String safety() {
         return safety;
