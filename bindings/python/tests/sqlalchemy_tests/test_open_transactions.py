@@ -15,9 +15,20 @@ from .shop import READ, SELL, Buyer, Database, Product, Sale, on_postgresql, on_
 
 VISIT = update(Buyer).values(visits=Buyer.visits + 1)
 VISITS = "SELECT visits FROM buyer"
+
+
+def visit(session: Session) -> None:
+    session.get_one(Buyer, 1).visits = 1
+
+
+def visit_and_flush(session: Session) -> None:
+    visit(session)
+    session.flush()
+
+
 WRITES: dict[str, Any] = {
-    "pending": lambda session: setattr(session.get_one(Buyer, 1), "visits", 1),
-    "flushed": lambda session: (WRITES["pending"](session), session.flush()),
+    "pending": visit,
+    "flushed": visit_and_flush,
     "update": lambda session: session.execute(VISIT),
     "sql": lambda session: session.connection().exec_driver_sql("UPDATE buyer SET visits = 1"),
 }
