@@ -367,9 +367,9 @@ def test_many_names_are_used_for_the_first_time_at_once(
         forgotten.result()
 
 
-def test_the_readme_shows_the_adapter_that_is_tested() -> None:
-    readme = (Path(__file__).parents[1] / "README.md").read_text()
-    assert inspect.getsource(drivers.PeeweeAdapter) in readme
+def test_the_page_shows_the_adapter_that_is_tested() -> None:
+    page = (Path(__file__).parents[3] / "core/docs/frameworks.md").read_text("utf-8")
+    assert inspect.getsource(drivers.PeeweeAdapter) in page
 
 
 @pytest.mark.parametrize("kind", ["sqlite"])

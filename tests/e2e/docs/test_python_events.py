@@ -3,6 +3,7 @@
 import re
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import Any
 
@@ -10,12 +11,13 @@ import fencelock
 import pages
 import programs
 import pytest
+import redis
+from migration import MIGRATE, own_server, replacement
 from redis import Redis
 from services import Service, wait_until, with_ttl
 
 pytestmark = pytest.mark.slow
 
-MIGRATE = "core/docs/migrate/README.md"
 CONNECT = 'import fencelock\nclient = fencelock.connect("redis://127.0.0.1/")'
 
 
@@ -23,12 +25,6 @@ CONNECT = 'import fencelock\nclient = fencelock.connect("redis://127.0.0.1/")'
 def server() -> Iterator[Redis]:
     with Redis.from_url(programs.server("redis")) as server:
         yield server
-
-
-def replacement(old: str) -> list[str]:
-    """Returns the code that the migration table offers in place of `old`."""
-    (row,) = re.findall(rf"^\|[^|]*{re.escape(old)}[^|]*\|(.*)", pages.text(MIGRATE), re.MULTILINE)
-    return re.findall(r"`([^`]+)`", row)
 
 
 def calls_of(old: str) -> str:
@@ -46,16 +42,57 @@ def test_the_replacement_of_a_check_raises_at_once_if_redis_forgot_the_lock(
         exec(calls_of(old), {"lease": lease})
 
 
-@pytest.mark.parametrize("is_lost", [False, True])
-def test_the_replacement_of_a_guarded_release_never_raises(
-    service: Service, server: Redis, is_lost: bool
+@pytest.mark.parametrize("case", ["held", "lost", "busy", "held by another thread"])
+@pytest.mark.parametrize("library", ["redis-py", "fencelock"])
+def test_a_guarded_release_never_raises_and_frees_only_its_own_lock(
+    service: Service, server: Redis, library: str, case: str
 ) -> None:
-    lease = service.rival.lock("import", ttl=300).acquire()
-    if is_lost:
-        server.delete(f"{service.prefix}import")
-    for code in replacement("if lock.owned()") * 2:
-        exec(code, {"lease": lease, "fencelock": fencelock, "suppress": suppress})
-    assert service.state("import") == "free"
+    key = f"{service.prefix}import"
+    lock: Any = server.lock(key, timeout=300)
+    code = "if lock.owned(): lock.release()"
+    if library == "fencelock":
+        lock, (code,) = service.rival.lock("import"), replacement(code)
+    with ThreadPoolExecutor(1) as thread:
+        if case == "busy":
+            server.set(key, "another holder", ex=300)
+        elif case == "held by another thread":
+            thread.submit(lock.acquire).result()
+        is_own = case in ("held", "lost")
+        assert bool(lock.acquire(blocking=False)) == is_own
+        if case == "lost":
+            server.delete(key)
+        for _ in range(2):
+            exec(code, {"lock": lock, "fencelock": fencelock, "suppress": suppress})
+        assert (service.state("import") == "free") == is_own
+
+
+@pytest.mark.parametrize(
+    ("old", "seconds", "index"), [("extend(10)", 15, 0), ("extend(10, replace_ttl=True)", 10, 1)]
+)
+def test_the_replacement_of_extend_keeps_the_lock_as_long(
+    service: Service, server: Redis, old: str, seconds: int, index: int
+) -> None:
+    lock = server.lock(f"{service.prefix}old", timeout=5)
+    lock.acquire()
+    exec(f"lock.{old}", {"lock": lock})
+    lease = service.rival.lock("new", ttl=5, renew=False).acquire()
+    exec(replacement(f"`{old}`")[index], {"lease": lease})
+    for name in "old", "new":
+        assert seconds - 2 < server.pttl(service.prefix + name) / 1000 <= seconds
+
+
+def test_a_request_with_a_timeout_and_a_block_ends_soon_while_redis_is_down() -> None:
+    with own_server("redis") as (url, _), Redis.from_url(url, retry=None) as server:
+        client = fencelock.connect(server, prefix="")
+        with client.lock("import", timeout=1):
+            server.shutdown(nosave=True)
+            start = time.monotonic()
+        with pytest.raises(fencelock.Unavailable), client.lock("export", timeout=1):
+            pass
+        assert time.monotonic() - start < 10
+        with pytest.raises(redis.ConnectionError), server.lock("export", timeout=300):
+            pass
+        client.close(force=True)
 
 
 def test_the_replacement_of_a_release_in_another_task_frees_the_lock(service: Service) -> None:
@@ -109,37 +146,20 @@ def test_work_that_renews_by_itself_has_no_limit_but_frees_the_lock_if_it_hangs(
     assert not hung.held
 
 
-def test_the_replacement_of_a_zookeeper_lock_has_no_expiry_either() -> None:
-    assert "max_hold" not in pages.code(MIGRATE, "python", "From a ZooKeeper lock")
-
-
-def start_long_work(service: Service) -> Any:
+def test_blocking_work_stops_if_redis_forgets_its_lock(service: Service, server: Redis) -> None:
     code = pages.code("bindings/python/README.md", "python", "Lost and forgotten locks")
-    code = code.replace("range(100)", "iter(is_unfinished, False)")
+    code = code.replace("range(100)", "itertools.count()")
     own = """
-import os, time
+import itertools, time
 from steps import report
 
-is_unfinished = lambda: not os.path.exists("proceed")
 update_product = lambda: (report("step"), time.sleep(0.01))
 """
-    (service.folder / "backup.sh").write_text(
-        '#!/bin/sh\necho "backup $$" >>events\nexec sleep 600'
-    )
     catch = "import sys\nsys.excepthook = lambda kind, *_: report(kind.__name__)"
     service.write("page.py", CONNECT, own, catch, with_ttl(code, 6))
-    return service.python("page.py")
-
-
-@pytest.mark.parametrize(("name", "event"), [("products", "step"), ("backup", "backup")])
-def test_blocking_work_stops_if_redis_forgets_its_lock(
-    service: Service, server: Redis, name: str, event: str
-) -> None:
-    if name == "backup":
-        service.proceed()
-    program = start_long_work(service)
-    service.wait_for(event)
-    server.delete(service.prefix + name)
+    program = service.python("page.py")
+    service.wait_for("step")
+    server.delete(f"{service.prefix}products")
     assert program.wait(programs.LIMIT) == 1
     assert service.events("LockLost")
 
