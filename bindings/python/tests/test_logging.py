@@ -58,7 +58,7 @@ def test_a_loss_is_logged_once_by_the_call_that_finds_it(
             lease.check()
         # The log keeps its order, so a second line would come before this one.
         last = client.lock(name + "/last", ttl=LONG_TTL).acquire()
-        client.force_close()
+        client.close(force=True)
         wait_until(lambda: losses(caplog, last.name))
     assert losses(caplog, name) == [f'lease lost (lock="{name}", token={lease.token})']
 
