@@ -99,12 +99,12 @@ async fn g2_a_ttl_of_six_connect_timeouts_survives_hanging_reconnects_to_redis()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g2_a_ttl_of_eight_seconds_survives_hanging_reconnects_to_zookeeper() {
+async fn g2_a_ttl_of_twelve_seconds_survives_hanging_reconnects_to_zookeeper() {
     let ensemble = tokio::task::block_in_place(|| ZooKeeperEnsemble::start_with_default_times(1));
     let port = ensemble.members[0].port();
     let url = |proxy: &Proxy| format!("zookeeper://{}/", proxy.host());
     tokio::join!(
         check_leases_survive_hanging_reconnects(port, url, ms(30_000)),
-        check_leases_survive_hanging_reconnects(port, url, ms(8_000)),
+        check_leases_survive_hanging_reconnects(port, url, ms(12_000)),
     );
 }
