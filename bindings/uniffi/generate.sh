@@ -17,8 +17,11 @@ kotlin=../java/kotlin/target
 generated=$kotlin/generated-sources/uniffi
 rm -rf $generated
 ../../target/uniffi-bindgen/debug/fencelock-uniffi-bindgen kotlin "$built/$library" uniffi.toml $generated
-# uniffi's code causes warnings, and the build treats warnings as errors.
-sed -i.before 's/^@file:Suppress(.*)/@file:Suppress("warnings")/' $generated/dev/fencelock/kotlin/ffi/fencelock.kt
+# uniffi's code causes warnings, and the build treats warnings as errors. It also resumes coroutines
+# on native threads, and has no hook to give those a class loader.
+sed -i.before -e 's/^@file:Suppress(.*)/@file:Suppress("warnings")/' \
+    -e 's/uniffiContinuationHandleMap.remove(data).resume(/dev.fencelock.kotlin.prepareNativeThread(); &/' \
+    $generated/dev/fencelock/kotlin/ffi/fencelock.kt
 rm $generated/dev/fencelock/kotlin/ffi/*.before
 # JNA looks for the library in this folder of the jar.
 mkdir -p "$kotlin/jna/$jna_platform"

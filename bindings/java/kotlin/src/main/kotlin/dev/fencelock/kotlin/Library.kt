@@ -17,6 +17,19 @@ import kotlin.coroutines.startCoroutine
 import kotlin.time.Duration
 import kotlin.time.DurationUnit
 
+/** The name of the native threads that call into the JVM. */
+private const val NATIVE_THREAD = "fencelock"
+
+/**
+ * Gives a native thread the library's class loader, because log handlers and unconfined coroutines
+ * run there. `generate.sh` adds a call of this function to the code that resumes a coroutine.
+ */
+internal fun prepareNativeThread() {
+    val thread = Thread.currentThread()
+    // The same callbacks can run on a thread of the user.
+    if (thread.name == NATIVE_THREAD) thread.contextClassLoader = Library::class.java.classLoader
+}
+
 internal object Library {
     private val logger: System.Logger = System.getLogger("dev.fencelock")
 
@@ -30,11 +43,12 @@ internal object Library {
             uniffiRustFutureContinuationCallbackImpl,
             uniffiCallbackInterfaceLogger.log,
         )) {
-            Native.setCallbackThreadInitializer(callback, CallbackThreadInitializer(true, false, "fencelock"))
+            Native.setCallbackThreadInitializer(callback, CallbackThreadInitializer(true, false, NATIVE_THREAD))
         }
         prepare(
             object : Logger {
                 override fun log(severity: Severity, message: String) {
+                    prepareNativeThread()
                     val level = when (severity) {
                         Severity.WARNING -> System.Logger.Level.WARNING
                         Severity.ERROR -> System.Logger.Level.ERROR
