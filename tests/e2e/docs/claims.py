@@ -49,6 +49,7 @@ CLAIMS = [
             ("jobs.md", "From a request to a job", "test_celery.py"),
             ("jobs.md", "APScheduler", "test_jobs.py"),
             ("jobs.md", "Leader election", "test_jobs.py"),
+            ("operate.md", "Several Python workers", "test_metrics.py"),
         ]
     ),
     Claim(
@@ -74,6 +75,18 @@ CLAIMS = [
         ["java"],
         "bindings/java/fencelock/src/test/java/dev/fencelock/DocsTest.java",
         "README.md",
+    ),
+    Claim(
+        "core/docs/fence.md",
+        ["java"],
+        "bindings/java/fencelock/src/test/java/dev/fencelock/DocsTest.java",
+        "fence.md",
+    ),
+    Claim(
+        "core/docs/spring.md",
+        ["java"],
+        "bindings/java/spring-tests/src/test/java/dev/fencelock/spring/DocsTest.java",
+        "spring.md",
     ),
     Claim(
         "bindings/java/spring-boot-starter/README.md",

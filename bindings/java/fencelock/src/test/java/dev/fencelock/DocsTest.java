@@ -18,7 +18,7 @@ import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.MethodSource;
 
-/** Compiles and runs the code of the README. */
+/** Compiles and runs the code of the README and of the page about the fence. */
 class DocsTest {
     private static final Pattern BLOCK = Pattern.compile("^```java\\n(.*?)^```", Pattern.DOTALL | Pattern.MULTILINE);
     private static final Pattern URLS = Pattern.compile("\"(redis|mongodb|zookeeper)://[^\"]*\"");
@@ -63,7 +63,8 @@ class DocsTest {
     static Path directory;
 
     static Stream<String> code() throws Exception {
-        String page = Files.readString(Path.of("../README.md"));
+        String page =
+                Files.readString(Path.of("../README.md")) + Files.readString(Path.of("../../../core/docs/fence.md"));
         return BLOCK.matcher(page).results().map(found -> found.group(1));
     }
 

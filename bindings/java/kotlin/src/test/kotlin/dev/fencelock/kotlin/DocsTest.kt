@@ -18,7 +18,7 @@ class DocsTest {
     fun usageRuns() = test {
         /* README */
         val client = Fencelock.connect("redis://127.0.0.1/")
-        val lock = client.lock("orders/42", ttl = 10.seconds)
+        val lock = client.lock("orders/42")
 
         lock.withLock(timeout = 5.seconds) { lease -> // or LockTimeoutException
             update(lease.token) // your database can reject older tokens

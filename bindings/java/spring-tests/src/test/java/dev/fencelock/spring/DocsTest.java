@@ -1,20 +1,27 @@
 package dev.fencelock.spring;
 
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.fencelock.LockTimeoutException;
+import dev.fencelock.RustLock;
 import java.io.IOException;
+import java.lang.reflect.Method;
 import java.net.URL;
 import java.net.URLClassLoader;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.Paths;
+import java.util.UUID;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import javax.tools.ToolProvider;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.core.io.DefaultResourceLoader;
 
 /** Compiles and runs the code in the docs. */
@@ -25,12 +32,26 @@ class DocsTest {
     Path folder;
 
     @Test
-    void theStartersReadmeSellsOneUnit() throws Exception {
-        assertSellsOneUnit(block(read("../spring-boot-starter/README.md")));
+    void theStartersReadmeBeginsWithALockThatOnlyNeedsRedis() throws Exception {
+        String page = read("../spring-boot-starter/README.md");
+        Class<?> orders = load(folder, block(page));
+        String url = Database.serverUrl("redis") + "?fl.request_timeout_ms=60000&fl.prefix=" + UUID.randomUUID();
+        String yaml = Release.replace(page.split("```yaml\n")[1].split("```")[0], "redis://localhost:6379", url);
+        Files.write(folder.resolve("application.yml"), yaml.getBytes(StandardCharsets.UTF_8));
+        App prepared = new App().withoutUrl(url).set("spring.config.location=" + folder.toUri(), "fencelock.timeout=0");
+        try (App app = appWith(orders, prepared).start()) {
+            Method ship = orders.getMethod("ship", long.class);
+            try (RustLock taken = app.other().acquire("order/1")) {
+                assertThatThrownBy(() -> ship.invoke(app.bean(orders), 1))
+                        .hasCauseInstanceOf(LockTimeoutException.class);
+                ship.invoke(app.bean(orders), 2);
+            }
+        }
     }
 
-    @Test
-    void theMainReadmeSellsOneUnit() throws Exception {
+    @ParameterizedTest
+    @ValueSource(strings = {"../../../README.md", "../../../core/docs/spring.md"})
+    void theFencedExampleSellsOneUnit(String file) throws Exception {
         String around = String.join(
                 "\n",
                 "import dev.fencelock.spring.Locked;",
@@ -41,7 +62,7 @@ class DocsTest {
                 "    @Autowired JdbcTemplate db;",
                 "    %s",
                 "}");
-        String page = read("../../../README.md");
+        String page = read(file);
         String section = page.substring(page.lastIndexOf("```java", page.indexOf("\n@Locked(")));
         assertSellsOneUnit(String.format(around, block(section)));
     }

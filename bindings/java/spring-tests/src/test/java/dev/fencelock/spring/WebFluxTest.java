@@ -2,11 +2,13 @@ package dev.fencelock.spring;
 
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
+import static org.junit.jupiter.api.Assumptions.assumeTrue;
 
 import dev.fencelock.Fencelock;
 import dev.fencelock.LockInfo.State;
 import dev.fencelock.LockLostException;
 import dev.fencelock.RustLock;
+import io.micrometer.context.ContextRegistry;
 import java.net.Socket;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Path;
@@ -109,7 +111,10 @@ class WebFluxTest {
         if (server != null) {
             server.disposeNow(Duration.ofMinutes(1));
         }
-        app.close();
+        // Without Redis, the test is skipped before it has an application.
+        if (app != null) {
+            app.close();
+        }
     }
 
     private Mono<Boolean> sell(LongFunction<Mono<Boolean>> work) {
@@ -276,6 +281,23 @@ class WebFluxTest {
         Mono<Boolean> sale = sell(token -> Mono.deferContextual(context -> Mono.just(context.hasKey("login"))));
         assertThat(sale.contextWrite(context -> context.put("login", "ada")).block())
                 .isTrue();
+    }
+
+    @Test
+    void theWorkIsBuiltWithThePropagatedThreadLocals() throws Exception {
+        assumeTrue(App.BOOT > 2, "the Reactor of Spring Boot 2 has no automatic propagation");
+        ThreadLocal<String> tenant = new ThreadLocal<>();
+        ContextRegistry.getInstance().registerThreadLocalAccessor("tenant", tenant);
+        Hooks.class.getMethod("enableAutomaticContextPropagation").invoke(null);
+        try {
+            Mono<Boolean> sale = sell(token -> Mono.just("acme".equals(tenant.get())));
+            assertThat(sale.contextWrite(context -> context.put("tenant", "acme"))
+                            .block())
+                    .isTrue();
+        } finally {
+            Hooks.class.getMethod("disableAutomaticContextPropagation").invoke(null);
+            ContextRegistry.getInstance().removeThreadLocalAccessor("tenant");
+        }
     }
 
     @Test
