@@ -34,10 +34,11 @@ def losses(caplog: pytest.LogCaptureFixture, name: str) -> list[str]:
 LONG_TTL = 3000
 
 
-@pytest.mark.parametrize("url", SLOW_ON_SERVERS, indirect=True)
+@pytest.mark.parametrize("url", ["memory", "file", "zookeeper"], indirect=True)
 def test_a_forced_release_is_logged_without_waiting_for_a_renewal(
     client: Client, other: Client, name: str, caplog: pytest.LogCaptureFixture
 ) -> None:
+    """These backends tell the holder at once, whereas Redis and MongoDB need a renewal."""
     lease = client.lock(name, ttl=LONG_TTL).acquire()
     other.force_release(name)
     assert lease.lost.wait(HANG_TIMEOUT)
