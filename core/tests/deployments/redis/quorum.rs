@@ -124,7 +124,11 @@ async fn g1_a_server_with_older_data_gives_no_votes_until_older_leases_have_ende
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_doctor_and_errors_name_servers_that_give_no_votes() {
     let mut quorum = Quorum::start(3);
-    let client = quorum.client().await;
+    // The restarted servers must stay out for longer than `try_acquire` retries.
+    let hosts = Vec::from_iter(quorum.servers.iter().map(RedisServer::host)).join(",");
+    let url =
+        format!("redis-quorum://{hosts}/?fl.longest_ttl_ms=10000&fl.connect_timeout_ms=20000");
+    let client = Client::connect(&url).await.unwrap();
     let outage = || async { client.guarantees().await.unwrap().remove(0) };
     let found = outage().await;
     assert!(found.safety == Safety::Safe && found.text.contains("Locks need 2 of 3"), "{found:?}");
