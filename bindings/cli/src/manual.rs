@@ -43,10 +43,10 @@ const PROCESSES: &[(&str, &str)] = &[
     (
         "With a controlling terminal",
         "the command stays in the process group of fencelock, so that Ctrl-C, Ctrl-Z and reading \
-         from the terminal work as without fencelock: the terminal's signals reach both once. A \
-         signal that a process sends to the whole group, as with kill %1, reaches the job twice. A \
-         job that is stopped for longer than the ttl loses the lock, and the command gets TERM \
-         when it is continued.",
+         from the terminal work as without fencelock: the terminal's signals reach both once. On \
+         macOS, expect them to reach the command twice. A signal that a process sends to the whole \
+         group, as with kill %1, reaches the job twice. A job that is stopped for longer than the \
+         ttl loses the lock, and the command gets TERM when it is continued.",
     ),
     (
         "Without one (cron, services, containers)",
