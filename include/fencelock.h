@@ -1184,7 +1184,7 @@ fencelock_code fencelock_stats(fencelock_client *client,
  * a failover. The function queries the servers, some of which don't reveal all their settings.
  *
  * The JSON is an array of objects with subject, safety ("safe", "unknown" or "risk"), text and
- * remedy.
+ * remedy. The call also acquires the lock fencelock-doctor as a test.
  *
  * @param client The client.
  * @param[out] json To be freed with fencelock_json_free(); NULL on failure.

@@ -237,7 +237,8 @@ export class Client implements AsyncDisposable, Disposable {
 
   /**
    * Returns the deployment's guarantees, such as whether locks survive a restart, memory pressure
-   * or a failover. It queries the servers, some of which don't reveal all their settings.
+   * or a failover. It queries the servers, some of which don't reveal all their settings, and
+   * acquires the lock `fencelock-doctor` as a test.
    */
   guarantees(): Promise<Guarantee[]>
 

@@ -253,7 +253,7 @@ class Client:
         """Returns the deployment's guarantees, as reported by its servers.
 
         They say if locks survive a restart, memory pressure and a failover, as far as the servers
-        reveal their settings.
+        reveal their settings. The call also acquires the lock ``fencelock-doctor`` as a test.
         """
         return from_json(list[Guarantee], wait(self._native.guarantees()))
 

@@ -130,7 +130,7 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
     /**
      * Returns the guarantees of the deployment, such as whether locks survive a restart, memory
      * pressure or a failover. This queries the servers, some of which don't reveal all their
-     * settings.
+     * settings, and acquires the lock `fencelock-doctor` as a test.
      */
     public suspend fun guarantees(): List<Guarantee> =
         translateErrors { client.guarantees() }.map { Guarantee(it.subject, it.safety, it.text, it.remedy) }
