@@ -32,7 +32,8 @@ impl From<&Error> for WaitOutcome {
     fn from(error: &Error) -> Self {
         match error.kind() {
             ErrorKind::Timeout => WaitOutcome::Timeout,
-            ErrorKind::Cancelled => WaitOutcome::Cancelled,
+            // A shutdown closes the client, which must not fire the alert for an unavailable server.
+            ErrorKind::Cancelled | ErrorKind::Closed => WaitOutcome::Cancelled,
             _ => WaitOutcome::Unavailable,
         }
     }

@@ -11,6 +11,7 @@ on_each_backend!(
     a_timeout_names_the_holder_and_the_queue_position_slow,
     a_single_attempt_names_the_holder,
     the_test_lock_of_guarantees_is_released_and_not_counted,
+    a_wait_that_a_close_ends_counts_as_cancelled,
     #[ignore = "slow: make test-core"]
     stats_count_waits_and_leases_slow,
 );
@@ -75,6 +76,21 @@ fn group_stats(client: &Client, group: &str) -> Stats {
 
 fn wait_count(stats: &Stats, outcome: &str) -> u64 {
     stats.wait_time[outcome].count()
+}
+
+async fn a_wait_that_a_close_ends_counts_as_cancelled(fixture: Fixture) {
+    let (client, other) = (fixture.client().await, fixture.client().await);
+    let held = lock(&other, "orders/42", ms(30_000)).acquire().await.unwrap();
+    let orders = lock(&client, "orders/42", ms(30_000));
+    let close = async {
+        wait_until("the wait", || async { client.stats().iter().any(|it| it.waiting == 1) }).await;
+        client.close().await;
+    };
+    let (result, ()) = tokio::join!(orders.acquire(), close);
+    assert_eq!(result.unwrap_err().kind(), ErrorKind::Closed);
+    let stats = group_stats(&client, "orders");
+    assert_eq!((wait_count(&stats, "cancelled"), wait_count(&stats, "unavailable")), (1, 0));
+    held.release().await.unwrap();
 }
 
 async fn stats_count_waits_and_leases_slow(fixture: Fixture) {
