@@ -388,8 +388,8 @@ void fencelock_client_options_set_lazy(fencelock_client_options *options, bool l
 void fencelock_client_options_set_replicas(fencelock_client_options *options, uint32_t replicas);
 
 /**
- * Makes each acquire wait for one replica if the primary has any online (Redis), as
- * `fl.replicas=auto` does in a URL. Renewals and releases never wait.
+ * Makes each acquire wait for one replica if any is online and has reported its progress
+ * (Redis), as `fl.replicas=auto` does in a URL. Renewals and releases never wait.
  */
 void fencelock_client_options_set_replicas_auto(fencelock_client_options *options);
 
@@ -1184,7 +1184,7 @@ fencelock_code fencelock_stats(fencelock_client *client,
  * a failover. The function queries the servers, some of which don't reveal all their settings.
  *
  * The JSON is an array of objects with subject, safety ("safe", "unknown" or "risk"), text and
- * remedy. The call also acquires the lock fencelock-doctor as a test.
+ * remedy. The call also acquires a lock fencelock-doctor-ID as a test.
  *
  * @param client The client.
  * @param[out] json To be freed with fencelock_json_free(); NULL on failure.

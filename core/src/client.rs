@@ -3,6 +3,7 @@
 use std::fmt;
 use std::future::pending;
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::backend::{Backend, ReplyFuture, reply_within};
 use crate::config::url::BackendUrl;
@@ -18,6 +19,7 @@ use crate::leases::retry::Retry;
 use crate::lock::Lock;
 use crate::options::{ClientOptions, LockOptions};
 use crate::protocol::messages::AcquireMode;
+use crate::protocol::owner::OwnerId;
 use crate::protocol::owner::parse_trace;
 use crate::runtime::clock::Instant;
 use crate::runtime::engine::Engine;
@@ -203,7 +205,7 @@ impl Client {
     /// memory pressure. Cancel-safe.
     ///
     /// The report is based on what the servers disclose, so some entries may be unknown. The call
-    /// also acquires and releases the lock `fencelock-doctor`, and reports a failure as a risk.
+    /// also acquires and releases a lock `fencelock-doctor-ID`, and reports a failure as a risk.
     ///
     /// `connect` logs a warning if the servers are configured to evict held locks.
     pub async fn guarantees(&self) -> Result<Vec<Guarantee>> {
@@ -221,12 +223,11 @@ impl Client {
     /// Finds what no setting shows, such as a missing permission or a server that rejects writes.
     async fn try_test_lock(&self) -> Result<()> {
         let ttl = LockOptions::new().ttl.min(self.handle.settings().longest_ttl);
-        let lock = self.lock_with("fencelock-doctor", LockOptions::new().ttl(ttl))?;
+        // With one name for all, a check that is failing would make the lock look busy to others.
+        let name = format!("fencelock-doctor-{}", OwnerId::random());
+        let lock = self.lock_with(&name, LockOptions::new().ttl(ttl))?;
         lock.spec().skip_stats(self.handle.inner()?);
-        match lock.try_acquire().await? {
-            Some(lease) => lease.release_after_block().await,
-            None => Ok(()),
-        }
+        lock.acquire_timeout(Duration::ZERO).await?.release_after_block().await
     }
 
     /// Returns this client's statistics by group, without any I/O. They cover only this process.

@@ -58,7 +58,7 @@ pub unsafe extern "C" fn fencelock_stats(
 /// a failover. The function queries the servers, some of which don't reveal all their settings.
 ///
 /// The JSON is an array of objects with subject, safety ("safe", "unknown" or "risk"), text and
-/// remedy. The call also acquires the lock fencelock-doctor as a test.
+/// remedy. The call also acquires a lock fencelock-doctor-ID as a test.
 ///
 /// @param client The client.
 /// @param[out] json To be freed with fencelock_json_free(); NULL on failure.

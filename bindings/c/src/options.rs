@@ -171,8 +171,8 @@ pub extern "C" fn fencelock_client_options_set_replicas(
     set(options, |o: ClientOptions| Ok(o.replicas(replicas)));
 }
 
-/// Makes each acquire wait for one replica if the primary has any online (Redis), as
-/// `fl.replicas=auto` does in a URL. Renewals and releases never wait.
+/// Makes each acquire wait for one replica if any is online and has reported its progress
+/// (Redis), as `fl.replicas=auto` does in a URL. Renewals and releases never wait.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_client_options_set_replicas_auto(
     options: *mut fencelock_client_options,

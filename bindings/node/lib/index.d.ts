@@ -24,7 +24,8 @@ export interface ClientOptions {
   prefix?: string
   /**
    * The number of replicas that must confirm each acquire and renewal (Redis), default 0. With
-   * `'auto'`, only an acquire waits, for one replica, and only if the primary has any online.
+   * `'auto'`, only an acquire waits, for one replica, and only if any is online and has reported
+   * its progress.
    */
   replicas?: number | 'auto'
   /**
@@ -238,7 +239,7 @@ export class Client implements AsyncDisposable, Disposable {
   /**
    * Returns the deployment's guarantees, such as whether locks survive a restart, memory pressure
    * or a failover. It queries the servers, some of which don't reveal all their settings, and
-   * acquires the lock `fencelock-doctor` as a test.
+   * acquires a lock `fencelock-doctor-ID` as a test.
    */
   guarantees(): Promise<Guarantee[]>
 

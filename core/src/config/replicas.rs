@@ -5,7 +5,7 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Replicas {
-    /// Makes each grant wait for one replica, if the primary has any online.
+    /// Makes each grant wait for one replica, if any is online and has reported its progress.
     ///
     /// A primary without replicas grants at once, so locks keep working after a failover, but a
     /// replica gives no protection while it is disconnected or loading, or in its first seconds

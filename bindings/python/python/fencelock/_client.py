@@ -90,7 +90,8 @@ def connect(url: str | RedisClient | None = None, **options: Unpack[ClientOption
       that replace the system's, the client certificate, and its key.
     - ``prefix`` (Redis): the key prefix. Default ``fencelock:``.
     - ``replicas`` (Redis): the number of replicas that must confirm a lease before it counts.
-      Default 0. With ``"auto"``, an acquire waits for one replica if the primary has any online.
+      Default 0. With ``"auto"``, an acquire waits for one replica, if any is online and
+      has reported its progress.
     - ``sentinel_user``, ``sentinel_password`` (Redis): the credentials for the sentinels.
     - ``longest_ttl`` (Redis quorum): the longest ttl of a lock, the same on all clients. Default
       30.
@@ -253,7 +254,7 @@ class Client:
         """Returns the deployment's guarantees, as reported by its servers.
 
         They say if locks survive a restart, memory pressure and a failover, as far as the servers
-        reveal their settings. The call also acquires the lock ``fencelock-doctor`` as a test.
+        reveal their settings. The call also acquires a lock ``fencelock-doctor-ID`` as a test.
         """
         return from_json(list[Guarantee], wait(self._native.guarantees()))
 

@@ -34,7 +34,8 @@ def register(client: Client, registry: CollectorRegistry = REGISTRY) -> Callable
 
     In prometheus-client's multiprocess mode, a thread also copies them to that library's files,
     once a second and at exit. Returns a function that copies them at once, for workers that run no
-    exit functions. It ignores its arguments, and does nothing without that mode.
+    exit functions. It ignores its arguments, and does nothing without that mode. Don't pass the
+    registry of your ``MultiProcessCollector``, which would then show each series twice.
     """
     clients = _registered.setdefault(registry, set())
     if client not in clients:

@@ -123,8 +123,9 @@ impl RedisInner {
             ),
             Replicas::Auto => new(
                 Safety::Safe,
-                "A new lock waits for one replica while any is online, so a failover to that \
-                 replica keeps the lock. A disconnected replica gives no protection."
+                "A new lock waits for one replica, so a failover to that replica keeps the lock. \
+                 A replica gives no protection while it is disconnected or loading, or in its \
+                 first seconds."
                     .into(),
             ),
             Replicas::Count(required) if replicas < u64::from(required) => new(

@@ -1,8 +1,8 @@
-//! `replicas=auto`: a grant waits for one replica if the primary has any online.
+//! `replicas=auto`: a grant waits for one replica if any shows an offset above 0.
 
 use std::time::{Duration, Instant};
 
-use fencelock::{Client, ClientOptions, Error, ErrorKind, LockOptions, Replicas};
+use fencelock::{Client, ClientOptions, Error, ErrorKind, LockOptions, Replicas, Safety};
 use fencelock_testkit::proxy::{Direction, Fault, Proxy};
 use fencelock_testkit::redis::{
     CommandProxy, RedisCluster, RedisPair, RedisSentinel, RedisServer, calls, wait_for_replicas,
@@ -182,6 +182,17 @@ async fn g1_a_frozen_replica_stops_grants_although_another_one_loads() {
     pair.replica.freeze();
     let client = connect(&pair.primary.url()).await.unwrap();
     assert_names_the_replica(&lock(&client, "a", LONG_TTL).try_acquire().await.unwrap_err());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn checks_that_run_at_once_each_find_that_a_frozen_replica_stops_grants() {
+    let pair = RedisPair::start();
+    pair.replica.freeze();
+    let check = async |_| connect(&pair.url()).await.unwrap().guarantees().await.unwrap();
+    for found in join_all((0..3).map(check)).await {
+        let outage = found.iter().find(|it| it.subject == "outage");
+        assert_eq!(outage.map(|it| it.safety), Some(Safety::Risk), "{found:?}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

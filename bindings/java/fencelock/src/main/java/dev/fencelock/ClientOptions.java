@@ -98,7 +98,8 @@ public final class ClientOptions {
 
     /**
      * Sets the replicas as {@code fl.replicas} does in a URL (Redis). With {@code "auto"}, an
-     * acquire waits for one replica if the primary has any online, and renewals never wait.
+     * acquire waits for one replica if any is online and has reported its progress, and renewals
+     * never wait.
      *
      * @param replicas {@code "auto"}, or a number as for {@link #replicas(int)}
      * @return these options with this value

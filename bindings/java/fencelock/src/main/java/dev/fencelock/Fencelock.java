@@ -322,7 +322,7 @@ public final class Fencelock implements AutoCloseable {
     /**
      * Returns the guarantees of the deployment, such as whether locks survive a restart, memory
      * pressure or a failover. This queries the servers, some of which don't reveal all their
-     * settings, and acquires the lock {@code fencelock-doctor} as a test.
+     * settings, and acquires a lock {@code fencelock-doctor-ID} as a test.
      *
      * @return the guarantee for each event
      * @throws UnavailableException if the backend does not reply

@@ -130,7 +130,7 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
     /**
      * Returns the guarantees of the deployment, such as whether locks survive a restart, memory
      * pressure or a failover. This queries the servers, some of which don't reveal all their
-     * settings, and acquires the lock `fencelock-doctor` as a test.
+     * settings, and acquires a lock `fencelock-doctor-ID` as a test.
      */
     public suspend fun guarantees(): List<Guarantee> =
         translateErrors { client.guarantees() }.map { Guarantee(it.subject, it.safety, it.text, it.remedy) }
@@ -175,7 +175,7 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
 
     /** Creates clients. */
     public companion object {
-        /** Makes an acquire wait for one replica if the primary has any online; see [connect]. */
+        /** Makes an acquire wait for one replica if any is online and has reported its progress; see [connect]. */
         public const val REPLICAS_AUTO: Int = Int.MIN_VALUE
 
         /** The version of the native library. */

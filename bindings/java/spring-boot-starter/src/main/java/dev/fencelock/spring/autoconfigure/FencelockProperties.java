@@ -40,7 +40,7 @@ public class FencelockProperties {
 
     /**
      * Number of Redis replicas that must acknowledge a lock before it counts, or "auto" for one
-     * replica if the primary has any online. Overrides fl.replicas in the URL.
+     * replica if any is online and has reported its progress. Overrides fl.replicas in the URL.
      */
     private String replicas;
 
