@@ -111,7 +111,7 @@ def test_g13_a_job_keeps_the_lock_while_it_winds_down(
     with pytest.raises(subprocess.TimeoutExpired):
         job.wait(0.5)
     assert recipe.inspect()["state"] == "held"
-    assert end(job) == (143, "")
+    assert end(job) == (-signal.SIGTERM, "")
     assert recipe.inspect()["state"] != "held"
 
 

@@ -23,6 +23,16 @@ fn on_terminal(fixture: &Fixture, args: &str) -> Running {
 
 #[test]
 #[ignore = "slow: make test-cli"]
+fn a_ttl_that_looks_like_milliseconds_gets_a_warning_slow() {
+    let fixture = Fixture::file();
+    let run = |ttl| on_terminal(&fixture, &format!("$fencelock run --ttl {ttl} a true")).wait();
+    let warned = run("30000");
+    assert!(warned.output.contains("check the unit"), "{warned:?}");
+    run("3600").assert_silent(0);
+}
+
+#[test]
+#[ignore = "slow: make test-cli"]
 fn run_shows_advice_only_if_standard_error_is_a_terminal_slow() {
     let fixture = Fixture::file();
     for (redirection, is_shown) in [("", true), (">/dev/null", true), ("2>&1 | cat", false)] {

@@ -25,14 +25,6 @@ fn without_a_url_each_command_fails_and_names_the_cure() {
 }
 
 #[test]
-fn a_ttl_that_looks_like_milliseconds_gets_a_warning() {
-    let fixture = Fixture::file();
-    let errors = |ttl| plain(&["run", "--ttl", ttl, "a", "true"], Some(&fixture.url)).errors;
-    assert!(errors("30000").contains("check the unit"), "{}", errors("30000"));
-    assert_eq!(errors("3600"), "");
-}
-
-#[test]
 fn an_error_marks_the_cut_in_a_name_that_is_too_long() {
     let finished = plain(&["inspect", &"a".repeat(5_000)], Some(&Fixture::file().url));
     assert!(finished.errors.contains("aaa\"…"), "{finished:?}");
