@@ -1,7 +1,6 @@
 // Tests of the errors that `using` and the disposers throw at the end of a block.
 
 import assert from 'node:assert/strict'
-import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import ts from 'typescript'
 import {
@@ -21,6 +20,7 @@ import {
   test,
   uniqueName,
   waitUntil,
+  warningsWith,
 } from './support.mjs'
 
 const SHORT = { ttl: 200, renew: false }
@@ -275,16 +275,15 @@ test('g7 leaving never throws UnavailableError; an explicit release does', {
   const { url, freeze, thaw } = await ownRedis(t)
   const client = await connect(url, { requestTimeout: 700 })
   const lock = client.lock(uniqueName(), { ttl: 20_000 })
-  const warned = once(process, 'warning')
+  const warnings = warningsWith(t, 'continues in the background')
   const body = async () => {
     await freeze()
     return 7
   }
   assert.equal(await lock.using(body), 7)
   await thaw()
-  const [{ name, message }] = await warned
-  assert.equal(name, 'FencelockWarning')
-  assert.match(message, /continues in the background/)
+  await waitUntil(() => warnings.length > 0)
+  assert.equal(warnings[0].name, 'FencelockWarning')
 
   const lease = await lock.acquire({ timeout: HANG_TIMEOUT })
   await freeze()

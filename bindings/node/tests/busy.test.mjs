@@ -19,6 +19,7 @@ import {
   test,
   uniqueName,
   waitUntil,
+  warningsWith,
 } from './support.mjs'
 
 // This is long enough for a server on this busy machine to reply in time.
@@ -86,14 +87,11 @@ test('g2 a loss shows although the event loop was blocked', { skip: SLOW }, asyn
 })
 
 test('g2 a loss and its warning, which come together, both arrive', { skip: SLOW }, async (t) => {
-  const warnings = []
-  const listen = ({ message }) => warnings.push(message)
-  process.on('warning', listen)
-  t.after(() => process.off('warning', listen))
+  const warnings = warningsWith(t, 'lease lost (lock="together/')
   const client = await connect('memory:')
   const take = async (_, number) => {
     const options = { ttl: 200 + number, renew: false } // the leases end one after the other
-    const lease = await client.lock(`${number}`, options).acquire()
+    const lease = await client.lock(`together/${number}`, options).acquire()
     return lost(lease)
   }
   await Promise.all(Array.from({ length: 400 }, take))

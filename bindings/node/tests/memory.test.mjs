@@ -1,12 +1,11 @@
 // Memory stays flat, and garbage collection doesn't release a lease.
 
 import assert from 'node:assert/strict'
-import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { connect } from '../index.mjs'
-import { SLOW, test, uniqueName, waitUntil } from './support.mjs'
+import { SLOW, test, uniqueName, waitUntil, warningsWith } from './support.mjs'
 
 setFlagsFromString('--expose-gc')
 const collect = runInNewContext('gc')
@@ -59,27 +58,20 @@ for (const [what, cycle] of Object.entries(CYCLE)) {
 
 test('g7 a lease that is collected as garbage stays held, and a warning names it', {
   skip: SLOW,
-}, async () => {
+}, async (t) => {
   const client = await connect('memory:')
   const name = uniqueName()
-  const warned = once(process, 'warning')
+  const warnings = warningsWith(t, name)
   const take = async () => {
     const { signal } = await client.lock(name, { ttl: 3000 }).acquire()
     return signal // the signal doesn't keep the lease
   }
   const signal = await take()
-  const over = new AbortController()
-  let message
-  warned.then(([warning]) => {
-    message = warning.message
-    over.abort()
-  })
   await waitUntil(async () => {
     await resident()
-    return message !== undefined
+    return warnings.length > 0
   })
-  assert.match(message, /a forgotten lease is still held/)
-  assert.ok(message.includes(name))
+  assert.match(warnings[0].message, /a forgotten lease is still held/)
   await sleep(4000)
   assert.equal((await client.inspect(name)).state, 'held')
   assert.ok(!signal.aborted)

@@ -1,7 +1,6 @@
 // Tests of the pools of pg and mysql2 as targets, and of the fence's cost.
 
 import assert from 'node:assert/strict'
-import { once } from 'node:events'
 import {
   notEntered,
   onEachDatabase,
@@ -13,7 +12,7 @@ import {
   shop,
   unfenced,
 } from './databases.mjs'
-import { DATABASE_KINDS, Program, SLOW, test } from './support.mjs'
+import { DATABASE_KINDS, Program, SLOW, test, waitUntil, warningsWith } from './support.mjs'
 
 const ENDED = unfenced(/ended the fenced transaction/)
 
@@ -107,9 +106,9 @@ onEachDatabase("g11: a body can't replace its transaction", async ({ pool, lock,
 
 test('a body that releases its connection gets a warning', async (t) => {
   const { pool, lock } = await shop(t, 'postgresql')
-  const warning = once(process, 'warning')
+  const warnings = warningsWith(t, 'must not release its connection')
   await lock.transaction(pool, (connection) => connection.release())
-  assert.match((await warning)[0].message, /must not release its connection/)
+  await waitUntil(() => warnings.length > 0)
 })
 
 for (const kind of ['mariadb', 'mysql']) {

@@ -112,6 +112,15 @@ export async function waitUntil(condition, limit = HANG_TIMEOUT) {
   }
 }
 
+/** Returns an array that collects the warnings with this text. Earlier tests may still send others. */
+export function warningsWith(t, text) {
+  const warnings = []
+  const listen = (warning) => warning.message.includes(text) && warnings.push(warning)
+  process.on('warning', listen)
+  t.after(() => process.off('warning', listen))
+  return warnings
+}
+
 /**
  * Waits until the queue is empty. On a busy machine, the withdrawal may continue in the background
  * for a moment. A waiter that was left behind would stay for 6 s or more.

@@ -74,7 +74,7 @@ def test_g1_a_forgotten_lease_stays_held_and_is_named(
     with fencelock.connect(space) as other, caplog.at_level(logging.WARNING, "fencelock"):
         client = fencelock.connect(space)
         forget(client.lock(name))
-        (record,) = caplog.records
+        (record,) = [record for record in caplog.records if name in record.getMessage()]
         assert f'"{name}" stays held' in record.getMessage()
         assert "`with lock:`" in record.getMessage()
         assert record.levelno == logging.WARNING
@@ -123,7 +123,7 @@ def test_leases_that_have_ended_are_dropped_quietly(
         with client.rlock(name), client.rlock(name):
             pass
         assert client.lock(name).try_acquire() is not None  # the only forgotten lease
-    forgotten = [record for record in caplog.records if "stays held" in record.getMessage()]
+    forgotten = [line for line in caplog.messages if name in line and "stays held" in line]
     assert len(forgotten) == 1
 
 

@@ -123,6 +123,7 @@ def test_a_lease_that_a_task_forgets_warns_although_its_lock_lives(
     assert in_new_task(getattr(lock, acquire))
     gc.collect()  # frees the task
     gc.collect()  # frees the holds of a reentrant lock
-    (record,) = caplog.records
-    assert f'"{lock.name}" stays held' in record.getMessage()
+    # The log's thread may still deliver the losses of earlier tests, which use the same name.
+    (line,) = [line for line in caplog.messages if not line.startswith("lease lost")]
+    assert f'"{lock.name}" stays held' in line
     assert lock.locked()
