@@ -22,7 +22,10 @@ pytestmark = pytest.mark.slow
 
 WORKERS = 4
 GUNICORN = "gunicorn --bind=127.0.0.1:{} --timeout=0 --no-control-socket scraped_service:wsgi"
-UVICORN = "uvicorn --port={} --timeout-worker-healthcheck=600 scraped_service:asgi"
+# If a worker exits during uvicorn's ping, uvicorn waits for this timeout before it replaces the
+# worker. The default of 5 s would kill a worker that starts slowly.
+PING_TIMEOUT = int(programs.LIMIT / 2)
+UVICORN = f"uvicorn --port={{}} --timeout-worker-healthcheck={PING_TIMEOUT} scraped_service:asgi"
 MARK_DEAD = """
 from prometheus_client import multiprocess
 
