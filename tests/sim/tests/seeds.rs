@@ -43,6 +43,11 @@ fn a_dead_connection_is_replaced_in_time_if_a_later_request_times_out_first() {
 }
 
 #[test]
+fn a_confirmation_does_not_count_for_later_releases() {
+    run(240);
+}
+
+#[test]
 fn a_snapshot_may_bring_back_a_grant_with_an_earlier_token() {
     run(6_216_600_005_384);
 }
