@@ -355,9 +355,9 @@ impl FromStr for NodeLayout {
             "curator-rw" => Ok(NodeLayout::CuratorRw),
             "kazoo-rw" => Ok(NodeLayout::KazooRw),
             "plain" => Ok(NodeLayout::Plain),
-            _ => Err(Error::invalid(format!(
-                "node_layout is {name:?}; expected curator, kazoo, curator-rw, kazoo-rw or plain"
-            ))),
+            _ => Err(Error::invalid(
+                "node_layout is invalid; expected curator, kazoo, curator-rw, kazoo-rw or plain",
+            )),
         }
     }
 }
@@ -518,9 +518,9 @@ impl ClientOptions {
     ///
     /// Returns `InvalidArgument` if the option is unknown or the value is invalid.
     pub fn set(mut self, name: &str, value: &str) -> Result<Self> {
-        let invalid = |expected| {
-            Error::invalid(format!("option fl.{name} is {value:?}; expected {expected}"))
-        };
+        // After a mistyped separator, the value contains the next option, which may be a password.
+        let invalid =
+            |expected| Error::invalid(format!("option fl.{name} is invalid; expected {expected}"));
         let millis = || {
             let millis = value.parse().map_err(|_| invalid("whole milliseconds"))?;
             Ok(Some(Duration::from_millis(millis)))

@@ -48,6 +48,15 @@ impl BackendUrl {
                 let mut rest = Vec::new();
                 for pair in query.split('&') {
                     let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
+                    // Other MongoDB drivers also split at `;`, so this value could hide `tls=true`.
+                    if scheme.starts_with("mongodb")
+                        && value.split_once(';').is_some_and(|(_, rest)| rest.contains('='))
+                    {
+                        return Err(Error::invalid(
+                            "the MongoDB URL has a ; between its options; separate them with &, \
+                             and write a ; in a value as %3B",
+                        ));
+                    }
                     let key = decode_query_component(key);
                     let name = match key.as_str() {
                         // redis-py and Celery have these names for the TLS files.
@@ -127,10 +136,14 @@ impl BackendUrl {
             "redis-quorum" | "rediss-quorum" => Ok(BackendKind::Quorum),
             "mongodb" | "mongodb+srv" => Ok(BackendKind::MongoDb),
             "zookeeper" => Ok(BackendKind::ZooKeeper),
-            scheme => Err(Error::new(
-                ErrorKind::Unsupported,
-                format!("unknown URL scheme {scheme:?}; expected {SUPPORTED_SCHEMES}"),
-            )),
+            scheme => {
+                // A text that RFC 3986 doesn't allow as a scheme may be `password@host`.
+                let is_scheme =
+                    scheme.chars().all(|c| c.is_ascii_alphanumeric() || "+-.".contains(c));
+                let shown = if is_scheme { format!(" {scheme:?}") } else { String::new() };
+                let message = format!("unknown URL scheme{shown}; expected {SUPPORTED_SCHEMES}");
+                Err(Error::new(ErrorKind::Unsupported, message))
+            }
         }
     }
 

@@ -37,6 +37,13 @@ async fn g10_bad_urls_are_rejected_before_any_connection_and_show_no_password() 
         ("redis://127.0.0.1:1/?fl.request_timeout_ms=0", "INVALID_ARGUMENT"),
         ("redis://127.0.0.1:1/?fl.connect_timeout_ms=-1", "INVALID_ARGUMENT"),
         ("memory:a/b", "INVALID_ARGUMENT"),
+        ("hunter2@localhost:6379", "UNSUPPORTED"),
+        ("redis://h?fl.request_timeout_ms=500?fl.password=hunter2", "INVALID_ARGUMENT"),
+        ("zookeeper://h?fl.node_layout=kazoo?fl.password=hunter2", "INVALID_ARGUMENT"),
+        #[cfg(feature = "mongodb")]
+        ("mongodb://h/?fl.username=u&fl.password=ab&hunter2", "INVALID_ARGUMENT"),
+        #[cfg(feature = "mongodb")]
+        ("mongodb://h/?tls=true&tlsCertificateKeyFilePassword=ab&hunter2", "INVALID_ARGUMENT"),
     ] {
         let error = Client::connect(url).await.unwrap_err();
         assert_eq!(error.kind().code(), code, "{url}: {error}");
@@ -46,6 +53,45 @@ async fn g10_bad_urls_are_rejected_before_any_connection_and_show_no_password() 
     let options = ClientOptions::new().request_timeout(Duration::ZERO);
     let error = Client::connect_with("memory:", options).await.unwrap_err();
     assert!(error.to_string().contains("1 ms to 1 h"), "{error}");
+}
+
+#[cfg(all(feature = "mongodb", feature = "redis"))]
+#[tokio::test]
+async fn g10_a_url_that_asks_for_tls_sends_nothing_in_plain_text() {
+    let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    server.set_nonblocking(true).unwrap();
+    let host = server.local_addr().unwrap();
+    for (scheme, rest, fix) in [
+        ("mongodb", "/?w=majority;tls=true", "separate them with &"),
+        ("mongodb", "/?appName=shop;ssl=true", "separate them with &"),
+        ("mongodb", "/?socketTimeoutMS=5000;tls=true", "separate them with &"),
+        ("mongodb", "/?w=1&fl.collection=a.b;tls=true", "separate them with &"),
+        ("mongodb", "/?tlsAllowInvalidHostnames=false", "add tls=true"),
+        ("mongodb", "/?sslInvalidHostNameAllowed=false", "add tls=true"),
+        ("mongodb", "/?tlsDisableOCSPEndpointCheck=true", "add tls=true"),
+        ("mongodb", "/?TLSDisableCertificateRevocationCheck=true", "add tls=true"),
+        ("redis", "/?ssl_cert_reqs=required", "use the rediss scheme"),
+        ("redis", "/?ssl_cert_reqs=CERT_OPTIONAL", "use the rediss scheme"),
+        ("redis", "/?ssl_cert_reqs=none", "use the rediss scheme"),
+        ("redis", "/?ssl_ca_certs=ca.pem", "use the rediss scheme"),
+        ("valkey", "/?SSL_CHECK_HOSTNAME=true", "use the rediss scheme"),
+        ("redis-cluster", "?ssl_check_hostname=true", "use the rediss scheme"),
+        ("redis-sentinel", "/main?ssl_cert_reqs=required", "use the rediss scheme"),
+        (
+            "redis-quorum",
+            ",127.0.0.1:1,127.0.0.1:2?ssl_cert_reqs=required",
+            "use the rediss scheme",
+        ),
+    ] {
+        for is_lazy in [false, true] {
+            let url = format!("{scheme}://user:hunter2@{host}{rest}");
+            let result = Client::connect_with(&url, ClientOptions::new().lazy(is_lazy)).await;
+            assert!(server.accept().is_err(), "{url} has opened a connection");
+            let error = result.unwrap_err();
+            assert_eq!(error.kind().code(), "INVALID_ARGUMENT", "{url}: {error}");
+            assert!(error.to_string().contains(fix), "{url}: {error}");
+        }
+    }
 }
 
 #[cfg(not(feature = "redis"))]

@@ -192,7 +192,7 @@ pub(super) fn max_ordinary_requests(options: &ClientOptions) -> usize {
 
 /// Parses the URL, without I/O.
 fn parse_url(target: &BackendUrl, settings: &Settings) -> Result<ConnectionString> {
-    let (mut url, _) = without_ignored_options(&target.url);
+    let (mut url, ignored) = without_ignored_options(&target.url);
     // For some logins, the driver wants a password in the URL. That of the file replaces it later.
     if let Some((user, rest)) = url.split_once('@')
         && settings.password_file.is_some()
@@ -201,6 +201,12 @@ fn parse_url(target: &BackendUrl, settings: &Settings) -> Result<ConnectionStrin
         url = format!("{user}:file@{rest}");
     }
     for option in url.split_once('?').map_or("", |(_, query)| query).split('&') {
+        // The driver would quote this text, which may be the rest of a password with an `&`.
+        if !option.is_empty() && !option.contains('=') {
+            return Err(Error::invalid(
+                "the MongoDB URL has an option without a value; write an & in a value as %26",
+            ));
+        }
         let lower = option.to_ascii_lowercase();
         if let Some((_, cure)) =
             UNSUPPORTED_OPTIONS.iter().find(|(text, _)| lower.starts_with(text))
@@ -211,6 +217,17 @@ fn parse_url(target: &BackendUrl, settings: &Settings) -> Result<ConnectionStrin
     }
     let mut parsed = ConnectionString::parse(url)
         .map_err(|error| Deployment::without_hosts(target).translate_url_error(&error))?;
+    // In pymongo, such an option turns TLS on, but in Java's driver it doesn't.
+    let is_for_tls =
+        |name: &&str| ["tls", "ssl"].iter().any(|tls| name.to_ascii_lowercase().starts_with(tls));
+    if let Some(name) = ignored.into_iter().find(is_for_tls)
+        && parsed.tls.is_none()
+        && target.scheme != "mongodb+srv"
+    {
+        return Err(Error::invalid(format!(
+            "the MongoDB URL has {name}, but doesn't enable TLS; add tls=true, or tls=false for plain text"
+        )));
+    }
     // Other drivers treat `maxPoolSize=0` as "no limit", but the Rust driver rejects it.
     parsed.max_pool_size = parsed.max_pool_size.filter(|connections| *connections > 0);
     Ok(parsed)
@@ -316,6 +333,22 @@ mod tests {
             let error = driver_options(&target, &settings).await.unwrap_err();
             assert_eq!(error.kind().code(), code, "{url}: {error}");
             assert!(!format!("{error} {error:?}").contains("hunter2"), "{error:?}");
+        }
+    }
+
+    #[test]
+    fn g10_a_url_that_says_whether_it_uses_tls_is_accepted() {
+        let settings = ClientOptions::new().into_settings(BackendKind::MongoDb).unwrap();
+        for (url, is_plain) in [
+            ("mongodb://h/?tls=false&tlsAllowInvalidHostnames=false", true),
+            ("mongodb://h/?tlsAllowInvalidHostnames=false&ssl=false", true),
+            ("mongodb://u:a;b=c@h/?tls=false&appName=a;b&replicaSet=c%3Bd%3De", true),
+            ("mongodb://h/?tlsAllowInvalidHostnames=false&tls=true", false),
+            ("mongodb://h/?tlsAllowInvalidHostnames=false&tlsCAFile=ca.pem", false),
+            ("mongodb+srv://a.b.c/?tlsAllowInvalidHostnames=false", false),
+        ] {
+            let parsed = parse_url(&BackendUrl::parse(url).unwrap().0, &settings).unwrap();
+            assert_eq!(matches!(parsed.tls, Some(Tls::Disabled)), is_plain, "{url}");
         }
     }
 

@@ -96,9 +96,9 @@ impl Deployment {
             ));
         }
         let skips_certificate_check = target.skips_certificate_check();
-        if skips_certificate_check && !tls {
+        if !tls && target.options().any(|(name, _)| name.to_ascii_lowercase().starts_with("ssl_")) {
             return Err(Error::invalid(
-                "ssl_cert_reqs=none is given, but the URL doesn't enable TLS; use the rediss \
+                "an ssl_… option is given, but the URL doesn't enable TLS; use the rediss \
                  scheme, or remove the option",
             ));
         }
@@ -383,7 +383,7 @@ mod tests {
             ("redis://h/2?db=3", 3),
             ("redis://h?database=3&timeout=10s", 3),
             ("redis-sentinel://h/m?db=3", 3),
-            ("redis://h/2?socket_timeout=5&protocol=3&ssl_cert_reqs=required", 2),
+            ("rediss://h/2?socket_timeout=5&protocol=3&ssl_cert_reqs=required", 2),
         ] {
             let settings = parse(url).unwrap_or_else(|e| panic!("{url}: {e}")).settings;
             assert_eq!(settings.db(), db, "{url}");
