@@ -473,10 +473,10 @@ async fn connecting_fails_fast_and_says_why_slow() {
     for (url, code, expected_text) in [
         ("redis://127.0.0.1:1/".to_owned(), "UNAVAILABLE", "127.0.0.1:1"),
         (format!("redis://{silent}/?fl.connect_timeout_ms=300"), "UNAVAILABLE", "300 ms"),
-        (format!("redis://{http_address}/"), "UNAVAILABLE", "Redis"),
-        (protected_url(""), "AUTH_FAILED", ""),
-        (protected_url(":hunter2@"), "AUTH_FAILED", ""),
-        (protected_url("nobody:hunter2@"), "AUTH_FAILED", ""),
+        (format!("redis://{http_address}/"), "UNAVAILABLE", "isn't in the Redis protocol"),
+        (protected_url(""), "AUTH_FAILED", "requires a password"),
+        (protected_url(":hunter2@"), "AUTH_FAILED", "rejected the user name or password"),
+        (protected_url("nobody:hunter2@"), "AUTH_FAILED", "rejected the user name or password"),
     ] {
         let start = Instant::now();
         let error = Client::connect(&url).await.unwrap_err();
