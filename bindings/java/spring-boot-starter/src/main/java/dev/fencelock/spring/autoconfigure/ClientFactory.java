@@ -53,8 +53,22 @@ final class ClientFactory {
                 // A URL wouldn't fix these properties.
                 throw error;
             }
-            String reason = "fencelock can't use the application's own server: " + error.getMessage();
-            throw new InvalidConfigurationPropertyValueException("fencelock.url", null, reason + SET_URL);
+            throw new MissingUrlException(
+                    "fencelock can't take its server from Spring Boot's properties: " + error.getMessage() + SET_URL);
+        }
+    }
+
+    /** Spring Boot's own message would begin with the invalid value {@code null}, which you never set. */
+    private static final class MissingUrlException extends InvalidConfigurationPropertyValueException {
+        private static final long serialVersionUID = 1L;
+
+        MissingUrlException(String reason) {
+            super("fencelock.url", null, reason);
+        }
+
+        @Override
+        public String getMessage() {
+            return getReason();
         }
     }
 
@@ -94,7 +108,7 @@ final class ClientFactory {
      * Fails if Spring Boot has kept a placeholder as text, which would give this instance its own locks.
      * Spring Boot's own exception isn't used, because its report shows the property's value from every source.
      */
-    private static void rejectPlaceholder(String setting, String value) {
+    static void rejectPlaceholder(String setting, String value) {
         if (value != null && value.contains("${")) {
             throw new InvalidArgumentException(
                     setting + " has an unresolved placeholder ${...}. Set its property or environment variable");

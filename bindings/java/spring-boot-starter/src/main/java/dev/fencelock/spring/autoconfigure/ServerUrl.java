@@ -8,6 +8,8 @@ import java.util.Arrays;
 import java.util.Collection;
 import java.util.List;
 import java.util.Objects;
+import java.util.Set;
+import java.util.TreeSet;
 import org.springframework.beans.BeanWrapper;
 import org.springframework.beans.PropertyAccessorFactory;
 import org.springframework.boot.context.properties.ConfigurationProperties;
@@ -26,12 +28,17 @@ final class ServerUrl {
 
     private final BeanWrapper properties;
     private final List<String> options = new ArrayList<>();
+    private final Set<String> withPlaceholder = new TreeSet<>();
 
     ServerUrl(Object properties) {
         this.properties = PropertyAccessorFactory.forBeanPropertyAccess(properties);
     }
 
     String redis(Object connectionFactory) {
+        return resolved(redisUrl(connectionFactory));
+    }
+
+    private String redisUrl(Object connectionFactory) {
         reject("ssl.bundle", "masterreplica.nodes");
         boolean usesTls = enablesTls() || get("url").startsWith("rediss:");
         checkStores(usesTls);
@@ -67,7 +74,13 @@ final class ServerUrl {
         if (url.matches("mongodb://(.*@)?[^,]*") && !hasOption("(replicaSet|directConnection)=.*")) {
             options.add("directConnection=true");
         }
-        return withOptions(url, options);
+        return resolved(withOptions(url, options));
+    }
+
+    /** Fails if the URL has an unresolved placeholder, and names the properties that have one. */
+    private String resolved(String url) {
+        ClientFactory.rejectPlaceholder(String.join(" or ", withPlaceholder), withoutPasswords(url));
+        return url;
     }
 
     private String mongoDbOfUri() {
@@ -97,12 +110,15 @@ final class ServerUrl {
     void reject(String... names) {
         for (String name : names) {
             if (has(name)) {
-                Class<?> type = properties.getWrappedClass();
-                String prefix = AnnotationUtils.findAnnotation(type, ConfigurationProperties.class)
-                        .prefix();
-                throw new InvalidArgumentException(prefix + "." + name + " is set");
+                throw new InvalidArgumentException(fullName(name) + " is set");
             }
         }
+    }
+
+    private String fullName(String name) {
+        Class<?> type = properties.getWrappedClass();
+        ConfigurationProperties annotation = AnnotationUtils.findAnnotation(type, ConfigurationProperties.class);
+        return annotation.prefix() + "." + name;
     }
 
     /** The core trusts the system's CA certificates, and can't read the stores of the JVM. */
@@ -117,6 +133,9 @@ final class ServerUrl {
     /** Returns a property as text, which is empty if it isn't set or if this version lacks it. */
     private String get(String name) {
         Object value = properties.isReadableProperty(name) ? properties.getPropertyValue(name) : null;
+        if (String.valueOf(value).contains("${")) {
+            withPlaceholder.add(fullName(name));
+        }
         if (value instanceof Collection) {
             return StringUtils.collectionToCommaDelimitedString((Collection<?>) value);
         }

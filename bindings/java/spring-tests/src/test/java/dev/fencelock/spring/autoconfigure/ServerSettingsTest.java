@@ -65,6 +65,7 @@ class ServerSettingsTest {
     private static void assertRejected(String reason, ApplicationContextRunner app) {
         app.run(context -> assertThatThrownBy(() -> ClientFactory.connect(new FencelockProperties(), context))
                 .isInstanceOf(InvalidConfigurationPropertyValueException.class)
+                .hasMessageStartingWith("fencelock can't take its server from Spring Boot's properties: ")
                 .hasMessageContainingAll(reason, "Set fencelock.url"));
     }
 
