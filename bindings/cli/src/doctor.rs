@@ -30,7 +30,8 @@ fn text(found: &[Guarantee]) -> String {
         // Writing to a String cannot fail.
         let _ = writeln!(text, "{safety:<8} {subject:<9} {}", escape(what));
         if let Some(remedy) = remedy {
-            let _ = writeln!(text, "{:<18} Fix: {}", "", escape(remedy));
+            let label = if *safety == Safety::Safe { "Optional" } else { "Fix" };
+            let _ = writeln!(text, "{:<18} {label}: {}", "", escape(remedy));
         }
     }
     text

@@ -36,7 +36,9 @@ pub(crate) fn top(url: &str, options: &Top) -> Result<Exit, CliError> {
         output::print(&text)?;
         return Ok(Exit::Code(SUCCESS));
     }
-    let mut terminal = ratatui::try_init().map_err(|e| CliError::system("the terminal", e))?;
+    let mut terminal = ratatui::try_init().map_err(|e| {
+        CliError::system("top needs a terminal, so add --once to print the table instead", e)
+    })?;
     let ended = watch(&mut terminal, runtime, &client, options.every);
     ratatui::restore();
     ended.map_err(|e| CliError::system("the terminal", e))

@@ -17,6 +17,8 @@ fn fixture_for(server: &RedisServer) -> Fixture {
 fn follow(server: &mut RedisServer, finding: &str, file: Option<&File>) {
     let output = fixture_for(server).run(&["doctor"]).output;
     let fix = output.lines().skip_while(|line| !line.starts_with(finding)).nth(1);
+    let label = if finding.starts_with("safe") { "Optional: " } else { "Fix: " };
+    assert!(fix.is_some_and(|line| line.trim_start().starts_with(label)), "{output}");
     let quoted: Vec<_> = fix.expect(&output).split('`').skip(1).step_by(2).collect();
     let [command, line, arguments] = quoted[..] else { panic!("{output}") };
     server.query::<()>(&Vec::from_iter(command.split(' ')));

@@ -305,3 +305,8 @@ fn break_asks_for_confirmation_slow() {
         drop(holder.end());
     }
 }
+
+#[test]
+fn top_without_a_terminal_names_the_option_once() {
+    Fixture::file().run(&["top"]).assert_failed(71, "needs a terminal, so add --once");
+}
