@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::backend::{Backend, ReplyFuture, reply_within};
+use crate::config::settings::Settings;
 use crate::config::url::BackendUrl;
 use crate::diagnostics::guarantees::{Guarantee, Safety};
 use crate::diagnostics::info::LockInfo;
@@ -57,7 +58,10 @@ impl Client {
         let (url, from_url) = BackendUrl::parse(url)?;
         url.reject_unprefixed_options()?;
         let options = options.or(from_url);
-        let settings = options.clone().into_settings(url.backend_kind()?)?;
+        let mut settings = options.clone().into_settings(url.backend_kind()?)?;
+        if !url.hosts().is_empty() {
+            settings.server = format!("the server at {}", url.hosts()).into();
+        }
         let url = url.with_login(&options.login)?;
         Ok(Client { handle: Arc::new(ClientHandle::connect(url, settings).await?) })
     }
@@ -246,7 +250,8 @@ impl Client {
         inner.check_usable()?;
         // This request is never retried, because it could then end the next holder's lease too.
         let request = async { inner.backend.force_release(&name).await };
-        let reply = inner.call(reply_within(inner.settings.request_timeout, request)).await;
+        let Settings { server, request_timeout, .. } = &inner.settings;
+        let reply = inner.call(reply_within(*request_timeout, server, request)).await;
         inner.local_queues.end_turn(&name);
         reply.map_err(|e| e.for_lock(&name))
     }

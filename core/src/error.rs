@@ -103,6 +103,7 @@ pub struct Error {
     is_permanent: bool,
     was_request_applied: bool,
     is_recovering: bool,
+    is_missing_reply: bool,
 }
 
 /// The holders and waiters that were blocking an acquire when it timed out.
@@ -135,6 +136,7 @@ impl Error {
             is_permanent: false,
             was_request_applied: false,
             is_recovering: false,
+            is_missing_reply: false,
         }
     }
 
@@ -178,6 +180,25 @@ impl Error {
         self
     }
 
+    /// Returns a copy for another caller, without the source and the lock's state.
+    pub(crate) fn duplicate(&self) -> Self {
+        Error { message: self.message.clone(), source: None, blockers: None, ..*self }
+    }
+
+    /// Appends `text` to the message.
+    pub(crate) fn and(mut self, text: impl fmt::Display) -> Self {
+        self.message += &text.to_string();
+        self
+    }
+
+    /// Adds the error of an earlier attempt to a missing reply, unless it only repeats the message.
+    pub(crate) fn after(self, earlier: Option<&Error>) -> Self {
+        match earlier.filter(|earlier| !earlier.is_missing_reply) {
+            Some(earlier) => self.and(format_args!(" (earlier error: {earlier})")),
+            None => self,
+        }
+    }
+
     /// Prefixes the message with the lock's name.
     pub(crate) fn for_lock(mut self, name: &Name) -> Self {
         self.message = format!("lock {name}: {}", self.message);
@@ -206,6 +227,11 @@ impl Error {
     /// Returns true if the servers reply, and will accept requests again without help.
     pub(crate) fn is_recovering(&self) -> bool {
         self.is_recovering
+    }
+
+    /// Returns true if this error comes from [`no_reply`](Self::no_reply).
+    pub(crate) fn is_missing_reply(&self) -> bool {
+        self.is_missing_reply
     }
 
     /// Returns true if a retry may succeed.
@@ -258,7 +284,9 @@ impl Error {
         Error::new(ErrorKind::Cancelled, "the wait was cancelled").for_lock(name)
     }
 
-    pub(crate) fn no_reply(timeout: Duration) -> Self {
-        Error::unavailable(format!("the server did not reply within {} ms", timeout.as_millis()))
+    /// Returns the error for a caller that has waited for `server` in vain.
+    pub(crate) fn no_reply(server: impl fmt::Display, waited: Duration) -> Self {
+        let message = format!("{server} did not reply within {}", HumanDuration(waited));
+        Error { is_missing_reply: true, ..Error::unavailable(message) }
     }
 }

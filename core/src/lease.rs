@@ -323,6 +323,16 @@ impl LeaseWatcher {
     pub async fn ended(&self) -> LeaseEnd {
         self.leases.ended().await
     }
+
+    /// Waits until the lease ends, and fails with the error of [`Lease::check`] if it was lost.
+    /// Cancel-safe.
+    #[doc(hidden)]
+    pub async fn outcome(self) -> Result<()> {
+        match self.ended().await {
+            LeaseEnd::Lost => self.leases.lost_error().map_or(Ok(()), Err),
+            LeaseEnd::Released => Ok(()),
+        }
+    }
 }
 
 impl fmt::Debug for LeaseWatcher {

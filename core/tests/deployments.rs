@@ -13,6 +13,8 @@ mod deployments {
     #[cfg(all(feature = "mongodb", feature = "redis", feature = "zookeeper"))]
     mod frozen;
     #[cfg(all(feature = "mongodb", feature = "redis", feature = "zookeeper"))]
+    mod incidents;
+    #[cfg(all(feature = "mongodb", feature = "redis", feature = "zookeeper"))]
     mod login;
     #[cfg(feature = "mongodb")]
     mod mongodb;

@@ -69,23 +69,20 @@ async fn acquire_and_run(
     match watch(&mut child, must_stop, &mut signals, options.grace).await? {
         ChildOutcome::Exited(status) => release(&lease, exit_for(&child, status)).await,
         ChildOutcome::MustStop => {
-            let planned = options.max_hold.filter(|_| lease.is_held());
-            let reason = match planned {
-                Some(max_hold) => format!(
-                    "the lease has reached its --max-hold of {}; stopping the command",
-                    time::format(max_hold)
+            let loss = lease.check().err();
+            let reason = match &loss {
+                Some(error) => error.to_string(),
+                None => format!(
+                    "lock {:?}: the lease has reached its --max-hold of {}",
+                    options.name,
+                    time::format(options.max_hold.unwrap_or_default())
                 ),
-                None => {
-                    "the lease is lost; stopping the command, because others may hold the lock now"
-                        .into()
-                }
             };
-            let report =
-                output::report_in_background(&format!("lock {:?}: {reason}", options.name));
+            let report = output::report_in_background(&format!("{reason}; stopping the command"));
             stop(&mut child, &mut signals, options.grace).await?;
             report.wait();
             let end = Exit::Code(exit::LOST);
-            if planned.is_some() { release(&lease, end).await } else { Ok(end) }
+            if loss.is_none() { release(&lease, end).await } else { Ok(end) }
         }
     }
 }

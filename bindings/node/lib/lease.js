@@ -64,7 +64,11 @@ class Lease {
   get signal() {
     this.#loss ??= new LossSignal(this.#native)
     // The event loop may have been too busy to notice the loss.
-    if (this.#native.lost) this.#loss.abort()
+    try {
+      if (this.#native.lost) this.check()
+    } catch (error) {
+      this.#loss.abort(error.message)
+    }
     return this.#loss.signal
   }
 
@@ -133,10 +137,8 @@ class Lease {
  */
 class LossSignal {
   #controller = new AbortController()
-  #name
 
   constructor(native) {
-    this.#name = native.name
     let id
     try {
       id = native.ended(bridge())
@@ -147,21 +149,16 @@ class LossSignal {
   }
 
   #await(id) {
-    completion(id).then(
-      (lost) => lost && this.abort(),
-      () => {}, // the process is ending
-    )
+    // Any other failure means that the process is ending.
+    completion(id).catch(({ code, message }) => code === 'LOST' && this.abort(message))
   }
 
   get signal() {
     return this.#controller.signal
   }
 
-  abort() {
-    if (this.signal.aborted) return
-    const what =
-      'the lease is lost; others may hold the lock now, so stop the work that it protects'
-    this.#controller.abort(new LockLostError(`lock ${JSON.stringify(this.#name)}: ${what}`))
+  abort(message) {
+    if (!this.signal.aborted) this.#controller.abort(new LockLostError(message))
   }
 }
 

@@ -4,7 +4,6 @@
 use std::cell::Cell;
 
 use fencelock::{Error, ErrorKind, fence};
-use fencelock_shared::operation::wait_for_loss;
 use fencelock_shared::{javascript, operation, panic};
 use napi::Env;
 use napi::bindgen_prelude::BigInt;
@@ -148,12 +147,11 @@ impl Lease {
         self.lease.abandon();
     }
 
-    /// Waits for the end of the lease: true if it was lost, false if it was released. This doesn't
-    /// keep the process alive.
+    /// Waits for the end of the lease, and fails if it was lost. This doesn't keep the process
+    /// alive.
     #[napi(catch_unwind)]
     pub fn ended(&self, env: Env, bridge: &Bridge) -> Result<CallResult, NativeError> {
-        let work = wait_for_loss(self.lease.watch(), None);
-        bridge.run(env, false, Call::new(work).detached())
+        bridge.run(env, false, Call::new(self.lease.watch().outcome()).detached())
     }
 }
 

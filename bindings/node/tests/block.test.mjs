@@ -298,3 +298,17 @@ test('g7 leaving never throws UnavailableError; an explicit release does', {
   await assert.rejects(short.release(), LockLostError) // asks the backend again
   await client.close()
 })
+
+test('g2 the reason of a signal names the cause, even if the signal is read late', async () => {
+  await using_('memory:', async (client) => {
+    for (const isEarly of [true, false]) {
+      const lease = await client.lock('cause').acquire()
+      const aborted = isEarly && lost(lease)
+      await client.forceRelease('cause')
+      await aborted
+      const { message } = lease.signal.reason
+      assert.match(message, /^lock "cause": the lease is lost because the server no longer has it/)
+      assert.throws(() => lease.check(), { name: 'LockLostError', message })
+    }
+  })
+})

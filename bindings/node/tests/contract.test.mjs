@@ -94,6 +94,7 @@ onEach(
     const next = await other.lock(name).acquire({ timeout: HANG_TIMEOUT })
     await lost(lease)
     assert.ok(signal.reason instanceof LockLostError)
+    assert.match(signal.reason.message, /reached its ttl and wasn't renewed automatically/)
     assert.ok(lease.lost && !lease.held)
     assert.equal(lease.remaining, 0)
     assert.throws(() => lease.check(), LockLostError)

@@ -123,7 +123,7 @@ while True:
         time.sleep(max(0.0, 1.25 - (time.monotonic() - start)))
         program.send(signal.SIGCONT)
         assert [program.line() for _ in range(3)] == ["False", "True", "told"]
-        program.end(errors=f'lease lost (lock="{name}", token={token})\n')
+        program.end(errors=f'lease lost (lock="{name}", token={token}, cause="no_renewal")\n')
         assert lease.held
         lease.release()
 

@@ -61,7 +61,8 @@ def test_a_loss_is_logged_once_by_the_call_that_finds_it(
         last = client.lock(name + "/last", ttl=LONG_TTL).acquire()
         client.close(force=True)
         wait_until(lambda: losses(caplog, last.name))
-    assert losses(caplog, name) == [f'lease lost (lock="{name}", token={lease.token})']
+    line = f'lease lost (lock="{name}", token={lease.token}, cause="revoked")'
+    assert losses(caplog, name) == [line]
 
 
 @pytest.mark.slow

@@ -8,7 +8,7 @@ use std::future::pending;
 use std::rc::Rc;
 
 use fencelock::fence::{self, Action, DatabaseError};
-use fencelock::{Client, Error, Lease, LeaseEnd, Lock, Result};
+use fencelock::{Client, Error, Lease, Lock, Result};
 use fencelock_shared::javascript::{self, Options, millis};
 use fencelock_shared::model::ToModel;
 use serde::Deserialize;
@@ -162,10 +162,7 @@ pub(crate) fn make(call: Call) -> Result<Value> {
             lease(of).skip_min_hold();
             Value::Null
         }
-        Call::Ended(id, of) => {
-            let watcher = lease(of).watch();
-            begin(id, async move { Ok(watcher.ended().await == LeaseEnd::Lost) })
-        }
+        Call::Ended(id, of) => begin(id, lease(of).watch().outcome()),
 
         Call::Fence(of, time, evict_stale) => {
             add(Fence::new(new_fence(of, fence::Options { timeout: timeout(time)?, evict_stale })?))

@@ -65,7 +65,7 @@ impl Connector {
             .connected
             .get_or_try_init(|| connect(&self.url, &self.settings, self.events.clone()));
         // The timeout includes the wait for another request's attempt.
-        reply_within(timeout, connecting).await.cloned()
+        reply_within(timeout, &self.settings.server, connecting).await.cloned()
     }
 }
 

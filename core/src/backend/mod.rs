@@ -8,6 +8,7 @@
 //!
 //! A client's clock never decides who holds a lock.
 
+use std::fmt::Display;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -48,12 +49,13 @@ mod zookeeper;
 /// it discards the reply but doesn't undo the request.
 pub(crate) type ReplyFuture<T> = Pin<Box<dyn Future<Output = Result<T>> + Send + 'static>>;
 
-/// Waits for the reply to `request`. Fails with `Unavailable` after `timeout`.
+/// Waits for the reply of `server` to `request`. Fails with `Unavailable` after `timeout`.
 pub(crate) async fn reply_within<T>(
     timeout: Duration,
+    server: impl Display,
     request: impl Future<Output = Result<T>>,
 ) -> Result<T> {
-    with_timeout(timeout, request).await.unwrap_or_else(|| Err(Error::no_reply(timeout)))
+    with_timeout(timeout, request).await.unwrap_or_else(|| Err(Error::no_reply(server, timeout)))
 }
 
 /// Receives the events that a backend pushes, such as a handover.
@@ -68,6 +70,9 @@ pub(crate) trait EventSink: Send + Sync {
 
     /// Called when this lease's session is known to last at least until `until`.
     fn on_lease_extended(&self, owner: OwnerId, until: Instant);
+
+    /// Called when the connection that keeps this lease's session alive has broken.
+    fn on_renewal_failed(&self, owner: OwnerId, error: &Error);
 
     /// Called when a lease was force-released or its session has ended.
     fn on_revoked(&self, owner: OwnerId);

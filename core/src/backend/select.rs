@@ -61,7 +61,7 @@ pub(crate) async fn connect(
     let due = Instant::now().plus(timeout);
     let attempt = |timeout| {
         let connecting = with_timeout(timeout, connect_once(url, settings, events.clone()));
-        connecting.map(move |result| result.unwrap_or_else(|| Err(no_reply(url, timeout))))
+        connecting.map(move |result| result.unwrap_or_else(|| Err(no_reply(settings, timeout))))
     };
     let error = match attempt(timeout).await {
         Err(error) if error.is_transient() => error,
@@ -72,14 +72,12 @@ pub(crate) async fn connect(
     attempt(grace).await.map_err(|again| if again.is_transient() { error } else { again })
 }
 
-fn no_reply(url: &BackendUrl, timeout: Duration) -> Error {
-    match url.hosts() {
-        "" => Error::no_reply(timeout),
-        hosts => Error::unavailable(format!(
-            "the server at {hosts} did not reply within the connect timeout of {} ms",
-            timeout.as_millis()
-        )),
-    }
+fn no_reply(settings: &Settings, timeout: Duration) -> Error {
+    Error::unavailable(format!(
+        "{} did not reply within the connect timeout of {} ms",
+        settings.server,
+        timeout.as_millis()
+    ))
 }
 
 /// Makes one attempt to connect.

@@ -189,6 +189,7 @@ impl ClientOptions {
         }
         let settings = Settings {
             backend_kind,
+            server: "the server".into(),
             longest_ttl,
             connect_timeout: self.connect_timeout.unwrap_or(Duration::from_secs(5)),
             request_timeout: self.request_timeout.unwrap_or(match backend_kind {
@@ -233,6 +234,8 @@ impl ClientOptions {
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     pub(crate) backend_kind: BackendKind,
+    /// The server as errors name it, such as "the server at db:6379".
+    pub(crate) server: Arc<str>,
     /// The longest ttl that a lock may have.
     pub(crate) longest_ttl: Duration,
     pub(crate) connect_timeout: Duration,

@@ -34,7 +34,7 @@ pub struct Stats {
     pub expired: u64,
     /// The number of leases that the backend ended early.
     pub revoked: u64,
-    /// The number of failed renewals. The watchdog retries each of them.
+    /// The number of failed renewals. On ZooKeeper, a broken connection counts once for each lease.
     pub renewal_failures: u64,
 }
 

@@ -18,7 +18,7 @@ use super::registry::{Registry, RenewPolicy};
 use super::release::WITHDRAWAL_TIMEOUT;
 use super::single_flight::{SharedReply, SingleFlight};
 use super::watchdog;
-use crate::backend::{self, Backend, ReplyFuture};
+use crate::backend::{self, Backend, ReplyFuture, reply_within};
 use crate::config::settings::Settings;
 use crate::config::url::BackendUrl;
 use crate::diagnostics::ADVICE;
@@ -107,6 +107,7 @@ impl ClientInner {
             backend.clone(),
             tasks.clone(),
             alarm,
+            settings.server.clone(),
             settings.late_reply_timeout(),
         ));
         Ok(Arc::new(ClientInner {
@@ -158,8 +159,8 @@ impl ClientInner {
 
     /// Inspects a lock on the backend. Concurrent calls for the same name share one request.
     pub(super) fn shared_inspection(&self, name: &Name) -> SharedReply<LockInfo> {
-        let timeout = self.settings.request_timeout;
-        let send = || Box::pin(backend::reply_within(timeout, self.backend.inspect(name))) as _;
+        let (timeout, server) = (self.settings.request_timeout, self.settings.server.clone());
+        let send = || Box::pin(reply_within(timeout, server, self.backend.inspect(name))) as _;
         self.inspections.join_or_send(name.clone(), send)
     }
 
@@ -207,7 +208,7 @@ impl ClientInner {
                 Err(error) if error.kind() != ErrorKind::Closed => {
                     tracing::warn!(
                         %error,
-                        "cleanup failed; the backend drops the lease or waiter when it expires"
+                        "cannot release a lock or leave its queue, so others may wait for its ttl"
                     );
                 }
                 _ => {}

@@ -8,11 +8,11 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use super::client_inner::ClientInner;
-use super::counters::LossReason;
 use super::held_lease::HeldLease;
 use super::local_queues::RequestSlots;
+use super::loss::LossCause;
 use super::release::release_lost_leases;
-use crate::runtime::clock::timeout;
+use crate::runtime::clock::{Instant, timeout};
 
 /// The maximum time that a close waits for pending releases.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(450);
@@ -63,7 +63,7 @@ impl ClientInner {
         if mode != CloseMode::Plain {
             // The holders must be able to see the loss before the next holder can enter.
             for held in self.held_leases() {
-                held.mark_lost(LossReason::Revoked);
+                held.revoke(LossCause::Closed, Instant::now());
                 if mode == CloseMode::AtExit {
                     held.expect_loss();
                 }

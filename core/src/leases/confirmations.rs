@@ -78,7 +78,7 @@ impl Confirmations {
         self.wait_for(|state| match &state.outcome {
             _ if Some(caller) <= state.confirmed => Some(Ok(ReleaseReply::Released)),
             Some(Ok(reply)) => Some(Ok(*reply)),
-            Some(Err(error)) => Some(Err(Error::new(error.kind(), error.to_string()))),
+            Some(Err(error)) => Some(Err(error.duplicate())),
             None => None,
         })
         .await

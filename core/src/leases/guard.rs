@@ -11,7 +11,6 @@ use super::lease_set::LeaseSet;
 use super::registry::RenewPolicy;
 use super::release::{WITHDRAWAL_TIMEOUT, release, release_in_background};
 use super::retry::Retry;
-use crate::diagnostics::describe::HumanDuration;
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::LockOptions;
 use crate::protocol::messages::{ReleaseReply, RenewReply};
@@ -112,10 +111,9 @@ impl LeaseGuard {
         match self.client.call(self.release_with_timeout(timeout)).await? {
             ReleaseReply::Released => Ok(()),
             ReleaseReply::Lost | ReleaseReply::Superseded => Err(self.lost_error()),
-            ReleaseReply::Unknown => Err(self.error(
-                ErrorKind::Lost,
-                "outcome unknown: the server lost its data, or a later lease ended meanwhile",
-            )),
+            ReleaseReply::Unknown => {
+                Err(self.leases.unknown_outcome_error().unwrap_or_else(|| self.lost_error()))
+            }
         }
     }
 
@@ -143,14 +141,7 @@ impl LeaseGuard {
     }
 
     pub(crate) fn lost_error(&self) -> Error {
-        let held = self.leases.find_lost().unwrap_or(self.leases.first());
-        let Some(max_hold) = held.reached_max_hold() else { return Error::lost(&held.waiter.name) };
-        let message = format!(
-            "the lease is lost because it reached its max_hold of {}; others may hold the lock \
-             now, so stop the work that it protects",
-            HumanDuration(max_hold)
-        );
-        Error::new(ErrorKind::Lost, message).for_lock(&held.waiter.name)
+        self.leases.lost_error().unwrap_or_else(|| Error::lost(&self.leases.first().waiter.name))
     }
 
     fn error(&self, kind: ErrorKind, message: &str) -> Error {

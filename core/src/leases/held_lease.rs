@@ -9,6 +9,8 @@ use tokio::sync::{Mutex, Notify};
 use super::confirmations::Confirmations;
 use super::counters::{Counters, LossReason};
 use super::local_queues::QueueEntry;
+use super::loss::{LossCause, RenewalHistory};
+use crate::error::Error;
 use crate::options::LockOptions;
 use crate::protocol::messages::{LockRequest, ReleaseReply, Renewal};
 use crate::protocol::timing::{Validity, deadline, drift_margin};
@@ -55,6 +57,8 @@ pub(crate) struct HeldLease {
     pub(crate) request_timeout: Duration,
     /// True if the watchdog renews the lease.
     pub(crate) auto_renew: bool,
+    /// True if a session keeps the lease, so that it needs heartbeats even without `auto_renew`.
+    is_in_session: bool,
     pub(super) max_hold: Option<Duration>,
     pub(super) group: Option<Arc<str>>,
     /// True if an unanswered acquire request with this owner id could still reach the server. The
@@ -73,6 +77,9 @@ pub(crate) struct HeldLease {
     /// It caps the deadline even if the backend's session lasts longer. Only a renewal moves it.
     fixed_expiry: AtomicU64,
     state: AtomicU8,
+    /// Set before `state` becomes `Lost`.
+    loss_cause: OnceLock<LossCause>,
+    renewals: std::sync::Mutex<RenewalHistory>,
     is_loss_expected: AtomicBool,
     /// The number of [`LeasePin`]s.
     pins: AtomicU64,
@@ -107,6 +114,7 @@ impl HeldLease {
             is_revoked: AtomicBool::new(false),
             request_timeout,
             auto_renew: options.renew,
+            is_in_session: false,
             max_hold: options.max_hold,
             group: options.group.clone(),
             needs_tombstone,
@@ -115,6 +123,8 @@ impl HeldLease {
             min_hold_expiry: AtomicU64::new(now.plus(options.min_hold).as_nanos()),
             fixed_expiry: AtomicU64::new(fixed_expiry.as_nanos()),
             state: AtomicU8::new(LeaseState::Held as u8),
+            loss_cause: OnceLock::new(),
+            renewals: Default::default(),
             is_loss_expected: AtomicBool::new(false),
             pins: AtomicU64::new(0),
             acquired_at: now,
@@ -128,6 +138,10 @@ impl HeldLease {
     /// Makes this lease the holder of a turn, if there is an `entry`.
     pub(super) fn in_turn(self, entry: Option<QueueEntry>, fencing_token: Token) -> Self {
         HeldLease { fencing_token, turn_entry: entry.map(|entry| Some(entry).into()), ..self }
+    }
+
+    pub(super) fn in_session(self, is_in_session: bool) -> Self {
+        HeldLease { is_in_session, ..self }
     }
 
     pub(super) fn lock_turn_entry(&self) -> Option<MutexGuard<'_, Option<QueueEntry>>> {
@@ -152,9 +166,39 @@ impl HeldLease {
         self.acquired_at
     }
 
-    /// Counts a renewal that failed.
-    pub(super) fn record_renewal_failure(&self) {
+    /// Remembers a request's error, unless the deadline has passed, because it then caused no loss.
+    pub(super) fn record_error(&self, error: &Error, now: Instant) {
+        if now < self.deadline() {
+            self.renewals().last_error = Some(Arc::new(error.duplicate()));
+        }
+    }
+
+    /// Returns the last error since the last renewal.
+    pub(super) fn last_error(&self) -> Option<Arc<Error>> {
+        self.renewals().last_error.clone()
+    }
+
+    /// Counts a failed renewal, unless the lease has ended or was renewed after `sent`. Returns true
+    /// if the caller must warn, because it is the first failure since the last success.
+    pub(super) fn record_renewal_failure(
+        &self,
+        error: &Error,
+        sent: Instant,
+        now: Instant,
+    ) -> bool {
+        if self.renewals().renewed_at > sent {
+            return false;
+        }
+        self.record_error(error, now);
+        if self.stored_state() != LeaseState::Held || now >= self.deadline() {
+            return false;
+        }
         self.counters.record_renewal_failure();
+        !std::mem::replace(&mut self.renewals().has_warned, true)
+    }
+
+    fn renewals(&self) -> MutexGuard<'_, RenewalHistory> {
+        self.renewals.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn deadline(&self) -> Instant {
@@ -211,7 +255,12 @@ impl HeldLease {
             now,
             counters,
         );
-        HeldLease { confirmations: self.confirmations.clone(), ..lease }
+        HeldLease {
+            confirmations: self.confirmations.clone(),
+            is_in_session: self.is_in_session,
+            renewals: self.renewals().clone().into(),
+            ..lease
+        }
     }
 
     /// Returns true if the deadline hasn't reached the `max_hold` limit yet.
@@ -219,10 +268,29 @@ impl HeldLease {
         self.deadline() < self.max_hold_expiry
     }
 
-    /// Returns `max_hold` if that limit has ended the lease.
-    pub(super) fn reached_max_hold(&self) -> Option<Duration> {
-        let is_over = !self.can_extend() && self.max_hold_expiry <= Instant::now();
-        self.max_hold.filter(|_| is_over && !self.is_revoked())
+    fn fixed_expiry(&self) -> Instant {
+        Instant::from_nanos(self.fixed_expiry.load(Ordering::Acquire))
+    }
+
+    /// Returns the cause of the loss, or `None` unless the lease is lost.
+    pub(super) fn loss_cause(&self) -> Option<&LossCause> {
+        self.loss_cause.get().filter(|_| self.stored_state() == LeaseState::Lost)
+    }
+
+    /// Returns the reason why the lease doesn't last beyond its deadline.
+    fn deadline_cause(&self) -> LossCause {
+        let has_session_failed = self.is_in_session && self.deadline() < self.fixed_expiry();
+        match self.max_hold {
+            Some(max_hold) if !self.can_extend() => LossCause::MaxHold(max_hold),
+            _ if self.auto_renew || has_session_failed => LossCause::NoRenewal(self.last_error()),
+            _ => LossCause::Ttl,
+        }
+    }
+
+    /// Records the first cause. After the deadline, a server that lacks the lease explains nothing.
+    fn record_cause(&self, cause: LossCause, now: Instant) {
+        self.loss_cause
+            .get_or_init(|| if now < self.deadline() { cause } else { self.deadline_cause() });
     }
 
     /// Returns the request that makes the lease last for `ttl` from now. It never shortens the
@@ -254,11 +322,11 @@ impl HeldLease {
     /// Extends the deadline to `until`, but not beyond `max_hold` or the expiry of a non-renewing
     /// lease.
     pub(crate) fn extend_deadline_to(&self, until: Instant, now: Instant) {
-        let fixed_expiry = Instant::from_nanos(self.fixed_expiry.load(Ordering::Acquire));
-        let deadline = until.min(self.max_hold_expiry).min(fixed_expiry);
+        let deadline = until.min(self.max_hold_expiry).min(self.fixed_expiry());
         // A lease that has passed its deadline stays lost, even if the backend still stores it.
         if self.state_at(now) == LeaseState::Held {
             self.deadline.fetch_max(deadline.as_nanos(), Ordering::AcqRel);
+            *self.renewals() = RenewalHistory { renewed_at: now, ..RenewalHistory::default() };
         }
     }
 
@@ -269,6 +337,7 @@ impl HeldLease {
     /// Returns the state at `now`, and marks a lease past its deadline as lost.
     pub(crate) fn state_at(&self, now: Instant) -> LeaseState {
         if self.stored_state() == LeaseState::Held && now >= self.deadline() {
+            self.loss_cause.get_or_init(|| self.deadline_cause());
             self.mark_lost(LossReason::Expired);
         }
         self.stored_state()
@@ -319,12 +388,18 @@ impl HeldLease {
         }
     }
 
+    /// Marks the grant as revoked, and the lease as lost unless it was released.
+    pub(super) fn revoke(&self, cause: LossCause, now: Instant) {
+        self.is_revoked.store(true, Ordering::Release);
+        self.record_cause(cause, now);
+        self.mark_lost(LossReason::Revoked);
+    }
+
     /// Marks the lease as lost, unless it was released.
     ///
     /// The watchdog logs the loss later. Logging here could deadlock, because the caller may hold a
     /// mutex that the user's log handler needs.
-    pub(crate) fn mark_lost(&self, reason: LossReason) {
-        self.is_revoked.fetch_or(reason == LossReason::Revoked, Ordering::AcqRel);
+    fn mark_lost(&self, reason: LossReason) {
         if self.transition(LeaseState::Held, LeaseState::Lost) {
             self.counters.record_loss(reason);
             self.counters.record_hold(self.acquired_at.until(Instant::now()));
@@ -347,9 +422,12 @@ impl HeldLease {
     }
 
     /// Marks a releasing lease as released or lost, according to the backend's reply.
-    pub(super) fn finish_release(&self, reply: ReleaseReply) {
+    pub(super) fn finish_release(&self, reply: ReleaseReply, now: Instant) {
         let end =
             if reply == ReleaseReply::Released { LeaseState::Released } else { LeaseState::Lost };
+        if end == LeaseState::Lost {
+            self.record_cause(LossCause::Revoked, now);
+        }
         if self.transition(LeaseState::Releasing, end) {
             if end == LeaseState::Lost {
                 self.counters.record_loss(LossReason::Revoked);

@@ -6,7 +6,9 @@ use futures_util::future::select_all;
 
 use super::client_inner::{ClientInner, ClientRef};
 use super::held_lease::{HeldLease, LeaseEnd, LeaseState};
+use super::loss::LossCause;
 use super::release::release_in_background;
+use crate::error::{Error, ErrorKind};
 use crate::runtime::clock::Instant;
 
 /// One or more leases. The holder has all of them or none.
@@ -39,6 +41,29 @@ impl LeaseSet {
     /// Returns a lease that was lost, if there is one.
     pub(crate) fn find_lost(&self) -> Option<&HeldLease> {
         self.0.iter().find(|held| held.is_lost()).map(|held| &**held)
+    }
+
+    /// Returns the error that explains the loss, if a lease was lost.
+    pub(crate) fn lost_error(&self) -> Option<Error> {
+        self.describe_loss(|cause| {
+            format!(
+                "the lease is lost because {cause}; others may hold the lock now, so stop the work that it protects"
+            )
+        })
+    }
+
+    /// Returns the error for a release whose outcome the server can no longer tell.
+    pub(super) fn unknown_outcome_error(&self) -> Option<Error> {
+        self.describe_loss(|cause| {
+            format!(
+                "others may have held the lock during your work (outcome unknown): the lease may have ended before its release, because {cause}"
+            )
+        })
+    }
+
+    fn describe_loss(&self, message: impl FnOnce(&LossCause) -> String) -> Option<Error> {
+        let held = self.find_lost()?;
+        Some(Error::new(ErrorKind::Lost, message(held.loss_cause()?)).for_lock(&held.waiter.name))
     }
 
     pub(crate) fn is_held(&self) -> bool {

@@ -15,6 +15,7 @@ pub(crate) mod guard;
 pub(crate) mod held_lease;
 pub(crate) mod lease_set;
 pub(crate) mod local_queues;
+mod loss;
 mod offer;
 pub(crate) mod registry;
 mod release;

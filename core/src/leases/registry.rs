@@ -10,8 +10,9 @@ use std::time::Duration;
 use futures_util::task::AtomicWaker;
 use tokio::sync::Notify;
 
-use super::counters::LossReason;
 use super::held_lease::{HeldLease, LeaseState};
+use super::loss::LossCause;
+use super::watchdog::log_renewal_failure;
 use crate::backend::EventSink;
 use crate::error::{Error, ErrorKind, Result};
 use crate::protocol::messages::{RenewReply, Renewal};
@@ -71,7 +72,7 @@ impl Registry {
     }
 
     fn revoke_in(&self, entries: &mut RegistryState, held: &HeldLease) {
-        held.mark_lost(LossReason::Revoked);
+        held.revoke(LossCause::Revoked, Instant::now());
         if held.is_lost() {
             entries.reschedule(held.waiter.owner, Instant::now());
             self.wake_watchdog.notify_one();
@@ -115,6 +116,14 @@ impl EventSink for Registry {
     fn on_lease_extended(&self, owner: OwnerId, until: Instant) {
         if let Some(Entry::Lease(lease)) = self.entries().by_owner.get(&owner) {
             lease.held.extend_deadline_to(until, Instant::now());
+        }
+    }
+
+    fn on_renewal_failed(&self, owner: OwnerId, error: &Error) {
+        let held = self.entries().by_owner.get(&owner).and_then(Entry::lease).cloned();
+        let now = Instant::now();
+        if let Some(held) = held.filter(|held| held.record_renewal_failure(error, now, now)) {
+            log_renewal_failure(&held, error);
         }
     }
 
@@ -234,10 +243,9 @@ pub(super) struct BatchReply {
     pub(super) results: Result<Vec<Result<RenewReply>>>,
 }
 
-/// A renewal that failed.
+/// The first renewal of a lease that has failed since its last success.
 pub(super) struct RenewalFailure {
     pub(super) held: Arc<HeldLease>,
-    pub(super) time_left: Duration,
     pub(super) error: Error,
 }
 
@@ -341,7 +349,7 @@ impl RegistryState {
         due
     }
 
-    /// Processes the replies to renewals and returns the failures.
+    /// Processes the replies to renewals and returns the failures to warn about.
     ///
     /// The caller must unlock the registry before logging the failures, because the user's log
     /// handler may call back into fencelock.
@@ -354,7 +362,7 @@ impl RegistryState {
                 Ok(results) => results.next().unwrap_or_else(|| {
                     Err(Error::new(ErrorKind::Internal, "a renewal has no result"))
                 }),
-                Err(error) => Err(Error::new(error.kind(), error.to_string())),
+                Err(error) => Err(error.duplicate()),
             };
             failures.extend(self.apply_reply(id, sent, result, now));
         }
@@ -384,14 +392,16 @@ impl RegistryState {
                 }
             }
             Ok(RenewReply::Lost) => {
-                held.mark_lost(LossReason::Revoked);
+                held.revoke(LossCause::Revoked, now);
                 now
             }
-            // Ignore the error, because this renewal has already been superseded by another one.
-            Err(_) if lease.renewals_sent != id.number => return None,
             Err(error) => {
-                let time_left = now.until(held.deadline());
-                failure = Some(RenewalFailure { held: held.clone(), time_left, error });
+                let must_warn = held.record_renewal_failure(&error, sent, now);
+                failure = must_warn.then(|| RenewalFailure { held: held.clone(), error });
+                // A later renewal has already taken the place of the retry.
+                if lease.renewals_sent != id.number {
+                    return failure;
+                }
                 now.plus((held.waiter.ttl / 30).clamp(MIN_RENEWAL_DELAY, MAX_RETRY_DELAY))
             }
         };

@@ -62,7 +62,10 @@ pub(crate) async fn release(
     }
     let work = SpawnOnDrop::new(client, complete_release(client, held));
     let reply = with_timeout(timeout, work).await;
-    reply.unwrap_or_else(|| Err(Error::no_reply(timeout).for_lock(&held.waiter.name)))
+    reply.unwrap_or_else(|| {
+        let error = Error::no_reply(&client.settings.server, timeout);
+        Err(error.after(held.last_error().as_deref()).for_lock(&held.waiter.name))
+    })
 }
 
 /// Releases a lease in the background, unless it has ended or its release has begun.
@@ -167,7 +170,7 @@ fn complete_release(
             }
             _ => release_grant(&client, &held).await?,
         };
-        held.finish_release(reply);
+        held.finish_release(reply, Instant::now());
         // The watchdog has forgotten this lease when its release began.
         if reply != ReleaseReply::Released {
             log_loss(&held);

@@ -37,17 +37,25 @@ impl<'a> Retry<'a> {
     {
         let (started, mut backoff) = (Instant::now(), INITIAL_BACKOFF);
         let mut attempts = Attempts::new(self.settings);
+        let mut backend_error = None;
         loop {
             attempts.push(Instant::now(), send());
             let error = match with_timeout(self.next_timeout(), attempts.next_reply()).await {
-                Some((_, Err(error))) if error.is_transient() => error,
+                Some((_, Err(error))) if error.is_transient() => {
+                    backend_error = Some(error.duplicate());
+                    error
+                }
                 Some((_, result)) => return result,
                 None => {
                     attempts.time_out(Instant::now());
                     self.timeout = (self.timeout * 2).min(self.settings.retry_interval());
-                    Error::no_reply(started.until(Instant::now()))
+                    Error::no_reply(&self.settings.server, started.until(Instant::now()))
+                        .after(backend_error.as_ref())
                 }
             };
+            if let Some(held) = self.lease {
+                held.record_error(&error, Instant::now());
+            }
             if Instant::now().plus(INITIAL_BACKOFF) >= self.until {
                 return Err(error);
             }

@@ -75,6 +75,7 @@ impl<'a> Acquire<'a> {
         let &AcquireArgs { name, options, trace, mode, timeout, resumes } = args;
         let config = WaitConfig {
             name: name.clone(),
+            server: client.settings.server.clone(),
             ttl: options.ttl,
             schedule: client.settings.backend_kind.poll_schedule(),
             timeout: if mode == AcquireMode::Try { Some(Duration::ZERO) } else { timeout },
@@ -397,6 +398,7 @@ impl<'a, 'b> Waiter<'a, 'b> {
             Instant::now(),
             Arc::clone(counters),
         );
+        let held = held.in_session(client.settings.backend_kind.uses_sessions());
         let held = Arc::new(held.in_turn(turn_entry, grant.token));
         client.add_lease(&held, RenewPolicy::Never);
         let lease = LeaseGuard::new(held, Arc::clone(client), holder_trace.clone());

@@ -9,10 +9,11 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio_util::task::TaskTracker;
+use tracing::field;
 
 use super::held_lease::HeldLease;
-use super::registry::{BatchReply, Registry, RenewalFailure, RenewalId};
-use crate::backend::Backend;
+use super::registry::{BatchReply, Registry, RenewalId};
+use crate::backend::{Backend, reply_within};
 use crate::error::Error;
 use crate::protocol::messages::Renewal;
 use crate::runtime::clock::{Alarm, Instant, sleep, with_timeout};
@@ -31,6 +32,7 @@ pub(super) async fn run(
     backend: Arc<dyn Backend>,
     tasks: TaskTracker,
     mut alarm: Alarm,
+    server: Arc<str>,
     reply_timeout: Duration,
 ) {
     let mut in_flight: FuturesUnordered<PendingRequest> = FuturesUnordered::new();
@@ -46,7 +48,7 @@ pub(super) async fn run(
             biased;
             Some(reply) = in_flight.next() => if let Some(reply) = reply {
                 let failures = registry.entries().apply_replies(reply, Instant::now());
-                failures.iter().for_each(log_renewal_failure);
+                failures.iter().for_each(|it| log_renewal_failure(&it.held, &it.error));
             },
             fired = alarm.sleep_until(next) => if let Err(error) = fired {
                 tracing::error!(%error, "the watchdog's timer failed");
@@ -56,7 +58,7 @@ pub(super) async fn run(
         }
         let due = registry.entries().take_due_leases(Instant::now());
         for batch in batches_by_shard(&*backend, due.renew) {
-            in_flight.push(send_renewals(&*backend, batch, reply_timeout));
+            in_flight.push(send_renewals(&*backend, server.clone(), batch, reply_timeout));
         }
         for held in due.lost {
             log_loss(&held);
@@ -70,16 +72,14 @@ pub(super) async fn run(
 }
 
 pub(super) fn log_loss(held: &HeldLease) {
-    if !held.is_loss_expected() {
-        let (token, cause) =
-            (held.fencing_token.get(), held.reached_max_hold().map(|_| "max_hold"));
-        tracing::warn!(lock = %held.waiter.name, token, cause, "lease lost");
+    if let Some(cause) = held.loss_cause().filter(|_| !held.is_loss_expected()) {
+        let (token, error) = (held.fencing_token.get(), cause.last_error().map(field::display));
+        tracing::warn!(lock = %held.waiter.name, token, cause = cause.label(), error, "lease lost");
     }
 }
 
-fn log_renewal_failure(failure: &RenewalFailure) {
-    let RenewalFailure { held, time_left, error } = failure;
-    held.record_renewal_failure();
+pub(super) fn log_renewal_failure(held: &HeldLease, error: &Error) {
+    let time_left = Instant::now().until(held.deadline());
     tracing::warn!(
         lock = %held.waiter.name, left_ms = time_left.as_millis() as u64, %error,
         "renewal failed; retrying until the deadline"
@@ -107,6 +107,7 @@ fn batches_by_shard(
 
 fn send_renewals(
     backend: &dyn Backend,
+    server: Arc<str>,
     due: Vec<(Renewal, RenewalId)>,
     timeout: Duration,
 ) -> PendingRequest {
@@ -117,8 +118,7 @@ fn send_renewals(
     let sent = Instant::now();
     let request = backend.renew(renewals);
     Box::pin(async move {
-        let results =
-            with_timeout(timeout, request).await.unwrap_or_else(|| Err(Error::no_reply(timeout)));
+        let results = reply_within(timeout, server, request).await;
         Some(BatchReply { sent, renewal_ids, results })
     })
 }

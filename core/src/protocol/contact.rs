@@ -13,7 +13,7 @@ pub(crate) struct Contact {
     /// True if the last reply shows that the local waiters must wait for the lock.
     pub(crate) is_busy: bool,
     /// The last transient error, unless a reply has followed it.
-    pub(crate) failure: Option<Failure>,
+    pub(crate) failure: Option<Arc<Error>>,
 }
 
 impl Contact {
@@ -22,8 +22,7 @@ impl Contact {
     }
 
     pub(crate) fn failed(error: &Error) -> Self {
-        let (message, is_recovering) = (error.to_string().into(), error.is_recovering());
-        Contact { failure: Some(Failure { message, is_recovering }), ..Contact::default() }
+        Contact { failure: Some(Arc::new(error.duplicate())), ..Contact::default() }
     }
 
     /// Adds the outcomes that another waiter has seen.
@@ -33,19 +32,5 @@ impl Contact {
         } else if news.failure.is_some() {
             self.failure.clone_from(&news.failure);
         }
-    }
-}
-
-/// A copy of a transient error, for other waiters.
-#[derive(Clone, Debug)]
-pub(crate) struct Failure {
-    message: Arc<str>,
-    is_recovering: bool,
-}
-
-impl Failure {
-    pub(crate) fn to_error(&self) -> Error {
-        let error = Error::unavailable(&*self.message);
-        if self.is_recovering { error.mark_recovering() } else { error }
     }
 }

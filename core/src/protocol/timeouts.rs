@@ -11,6 +11,7 @@
 
 use std::time::Duration;
 
+use crate::diagnostics::describe::HumanDuration;
 use crate::error::Error;
 use crate::protocol::contact::Contact;
 use crate::protocol::instant::Instant;
@@ -21,6 +22,8 @@ use crate::protocol::waiter::WaitConfig;
 pub(crate) struct Timeouts {
     pub(super) config: WaitConfig,
     pub(super) started: Instant,
+    /// The last reply that this call knows of. Only messages use it.
+    pub(super) last_reply: Option<Instant>,
     /// The start of the wait for a first reply. `None` once the lock is known to be busy.
     unanswered_since: Option<Instant>,
     /// True if the lock was known to be busy when the call left its local queue, and no request has
@@ -41,8 +44,14 @@ struct Outage {
 
 impl Timeouts {
     pub(super) fn new(config: WaitConfig, now: Instant) -> Self {
-        let unanswered_since = Some(now);
-        Timeouts { config, started: now, unanswered_since, was_busy_locally: false, outage: None }
+        Timeouts {
+            config,
+            started: now,
+            last_reply: None,
+            unanswered_since: Some(now),
+            was_busy_locally: false,
+            outage: None,
+        }
     }
 
     /// Records that the call leaves its local queue, and makes its own first attempt.
@@ -66,6 +75,7 @@ impl Timeouts {
 
     /// Records the replies and errors that the calls ahead of a local call have seen.
     pub(super) fn record_contact(&mut self, contact: &Contact, now: Instant) {
+        self.last_reply = self.last_reply.max(contact.last_reply);
         let since = self.outage.as_ref().map_or(self.started, |outage| outage.start);
         // An earlier reply counts too, until the reply to a queued waiter's next poll is overdue.
         let poll_interval = self.config.schedule.poll_interval(Duration::MAX);
@@ -77,7 +87,7 @@ impl Timeouts {
             (self.config.has_connected, self.outage) = (true, None);
         }
         if let Some(failure) = &contact.failure {
-            self.record_failure(failure.to_error(), now);
+            self.record_failure(failure.duplicate(), now);
         }
     }
 
@@ -131,12 +141,21 @@ impl Timeouts {
         Some(match (unanswered_since, self.outage.take()) {
             (None, None) => timed_out,
             (None, Some(outage)) if is_brief(&outage) => timed_out.with_source(outage.last_error),
-            (_, Some(outage)) => outage.last_error.for_lock(name),
-            (Some(since), None) => {
-                let error = Error::no_reply(since.until(now));
-                Error::unavailable(format!("{error}; if it is only slow, raise request_timeout"))
-                    .for_lock(name)
+            (_, Some(Outage { last_error, .. })) if !last_error.is_missing_reply() => {
+                last_error.for_lock(name)
             }
+            _ => self.no_reply_error(now).for_lock(name),
         })
+    }
+
+    /// Describes the whole wait, because the timeout of one attempt means nothing to the caller.
+    fn no_reply_error(&self, now: Instant) -> Error {
+        let (server, waited) = (&self.config.server, self.started.until(now));
+        let error = match self.last_reply.filter(|&time| time > self.started) {
+            Some(time) => Error::no_reply(server, time.until(now))
+                .and(format_args!(", at the end of a wait of {}", HumanDuration(waited))),
+            None => Error::no_reply(server, waited),
+        };
+        error.and("; check that it is running, and raise request_timeout if it is only slow")
     }
 }

@@ -3,6 +3,7 @@
 //! This code implements the guarantees for exclusion, deadlines and order (G1, G2, G5). It does no
 //! I/O and reads no clock, so its tests are deterministic.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::error::{Error, Result};
@@ -32,6 +33,8 @@ const MAX_FULL_QUEUE_DELAY: Duration = Duration::from_secs(2);
 #[derive(Clone, Debug)]
 pub(crate) struct WaitConfig {
     pub(crate) name: Name,
+    /// The server, as errors name it.
+    pub(crate) server: Arc<str>,
     pub(crate) ttl: Duration,
     pub(crate) schedule: PollSchedule,
     /// The timeout of the whole acquire. It is zero for `try_acquire`.
@@ -298,6 +301,7 @@ impl WaitMachine {
         if is_busy {
             self.timeouts.record_busy();
         }
+        self.timeouts.last_reply = Some(now);
         self.news = Contact::replied(now, is_busy);
         self.owner.backoff = INITIAL_BACKOFF;
         if matches!(reply, AcquireReply::Busy | AcquireReply::Gone | AcquireReply::Full)
@@ -394,7 +398,8 @@ impl WaitMachine {
         if let Some((mode, _)) = self.owner.in_flight.take_if(|(_, sent)| now >= sent.plus(timeout))
         {
             self.request_timeout = (timeout * 2).min(self.config().max_request_timeout());
-            self.on_unanswered_request(mode, Error::no_reply(timeout), now, Duration::ZERO);
+            let error = Error::no_reply(&self.config().server, timeout);
+            self.on_unanswered_request(mode, error, now, Duration::ZERO);
         }
         let mut to_send = None;
         let is_due = self.owner.must_poll || now >= self.owner.next_attempt;

@@ -33,7 +33,8 @@ on_each_backend! {
         fixture.run(&["break", "--yes", &name]).assert_silent(0);
         assert_eq!(run.line(), "TERM");
         let finished = run.wait();
-        finished.assert_failed(LOST, "is lost; stopping the command");
+        finished.assert_failed(LOST, "is lost because the server no longer has it");
+        finished.assert_failed(LOST, "; stopping the command");
         finished.assert_failed(LOST, "others may hold the lock");
         assert!(!is_alive(command));
         // Another command can hold the name now.
@@ -61,7 +62,7 @@ on_each_backend! {
         assert!(is_alive(command));
         run.signal(Signal::CONT);
         assert_eq!(run.line(), "TERM");
-        run.wait().assert_failed(LOST, "is lost");
+        run.wait().assert_failed(LOST, "is lost because no renewal succeeded");
     }
 
     fn g2_a_loss_that_shows_only_at_the_end_has_a_code_of_its_own(fixture) {

@@ -63,10 +63,10 @@ impl MongoDbInner {
             async move { database.run_raw_cursor_command(command).await }
         });
         let listing = listing.map_err(|error| self.store.translate_error(&error));
-        let timeout = self.request_timeout;
-        let mut rows = reply_within(timeout, listing).await?;
+        let (timeout, server) = (self.request_timeout, &self.store.deployment);
+        let mut rows = reply_within(timeout, server, listing).await?;
         while let Some(row) =
-            reply_within(timeout, rows.try_next().map_err(translate_error)).await?
+            reply_within(timeout, server, rows.try_next().map_err(translate_error)).await?
         {
             let timed = self.parse_row(&row)?;
             let Ok(name) = timed.document.get_str("_id") else { continue };

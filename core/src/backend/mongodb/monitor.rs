@@ -98,7 +98,8 @@ impl LockMonitor {
         let due = self.waiters().begin_reads(Instant::now());
         for reads in due.chunks(MAX_NAMES_PER_READ) {
             let reading = self.read(reads).map_err(|error| self.store.translate_error(&error));
-            let mut snapshots = match reply_within(self.request_timeout, reading).await {
+            let reply = reply_within(self.request_timeout, &self.store.deployment, reading).await;
+            let mut snapshots = match reply {
                 Ok(snapshots) => snapshots,
                 Err(error) => {
                     tracing::debug!(%error, "cannot read the queues");

@@ -77,7 +77,7 @@ impl RedisInner {
                 self.add_to_batch(&mut calls, call, slot);
             }
             let page = self.run_all(&scripts::INSPECT, &calls, None).map(Ok);
-            let replies = reply_within(self.request_timeout, page).await?;
+            let replies = reply_within(self.request_timeout, &self.server, page).await?;
             for (name, reply) in batch.iter().zip(replies) {
                 let reply = match reply {
                     Ok(reply) => reply,
@@ -100,7 +100,7 @@ impl RedisInner {
     /// Scans every primary, and returns the names that have a lock key or a queue key.
     async fn scan_all_names(&self) -> Result<BTreeSet<Name>> {
         let mut names = BTreeSet::new();
-        for manager in reply_within(self.request_timeout, self.managers()).await? {
+        for manager in reply_within(self.request_timeout, &self.server, self.managers()).await? {
             self.scan_names(&manager, &mut names).await?;
         }
         Ok(names)
@@ -122,7 +122,7 @@ impl RedisInner {
                 .arg("COUNT")
                 .arg(SCAN_COUNT);
             let page = manager.send(&scan).map_err(|error| self.server.translate_error(&error));
-            let reply = reply_within(self.request_timeout, page).await?;
+            let reply = reply_within(self.request_timeout, &self.server, page).await?;
             let (next, keys): (String, Vec<Vec<u8>>) =
                 from_redis_value(reply).map_err(|_| self.server.unexpected_reply_error("SCAN"))?;
             names.extend(keys.iter().filter_map(|key| self.prefix.parse_lock_name(key)));

@@ -100,9 +100,10 @@ impl Ensemble {
                 "{self} cannot be reached over TLS: {}; if it is running, check that the port uses TLS, that its certificate matches tls_ca and the host, and that it trusts tls_cert",
                 hide(why)
             )),
-            RequestError::Unreachable(why) => {
-                Error::unavailable(format!("{self} cannot be reached: {}", hide(why)))
-            }
+            RequestError::Unreachable(why) => Error::unavailable(format!(
+                "{self} cannot be reached: {}; check the host and the port, and that a majority of its servers is running",
+                hide(why)
+            )),
             RequestError::Busy(why) => Error::unavailable(format!("{self}: {}", hide(why))),
             RequestError::NoNode | RequestError::NodeExists => Error::unavailable(format!(
                 "{self} kept removing the lock's node while fencelock created it"

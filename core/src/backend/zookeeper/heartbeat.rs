@@ -11,11 +11,12 @@ use tokio_util::sync::CancellationToken;
 use super::address::Root;
 use super::connection::ConnectionState;
 use super::deadline::DeadlineTracker;
-use super::error::RequestError;
+use super::error::{Ensemble, RequestError};
 use super::lock_mutex;
 use super::node::LockNode;
 use super::session::{NodeStat, Session};
 use crate::backend::EventSink;
+use crate::error::Error;
 use crate::protocol::owner::OwnerId;
 use crate::runtime::clock::Instant;
 
@@ -73,7 +74,7 @@ impl Heartbeat {
     }
 
     /// Sends heartbeats until the session ends or [`stop`](Self::stop) is called.
-    pub(super) async fn run(&self) {
+    pub(super) async fn run(&self, ensemble: &Ensemble) {
         let mut watcher = self.session.connection_watcher();
         let mut connection_state = self.session.connection_state();
         let mut next = self.session.requested_at().plus(self.heartbeat_interval());
@@ -83,6 +84,10 @@ impl Heartbeat {
             let is_due = tokio::select! {
                 () = self.stop_token.cancelled() => return,
                 changed = watcher.next_state() => {
+                    // After a quick reconnect, the state can change from connected to connected.
+                    if is_up || changed == ConnectionState::Disconnected {
+                        self.report_broken_connection(ensemble);
+                    }
                     connection_state = changed;
                     match connection_state {
                         ConnectionState::SessionEnded => return self.stop(),
@@ -103,6 +108,14 @@ impl Heartbeat {
                     () = self.send_heartbeat() => {}
                 }
             }
+        }
+    }
+
+    /// Counts a failed renewal for each lease, because no heartbeat can be sent.
+    fn report_broken_connection(&self, ensemble: &Ensemble) {
+        let error = Error::unavailable(format!("the connection to {ensemble} broke or timed out"));
+        for node in self.filter_nodes(|node| node.is_granted() && !node.is_releasing()) {
+            self.events.on_renewal_failed(node.owner(), &error);
         }
     }
 

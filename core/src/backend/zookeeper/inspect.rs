@@ -70,7 +70,8 @@ impl ZooKeeperInner {
             }
         };
         let children =
-            reply_within(self.request_timeout, children.map_err(translate_error)).await?;
+            reply_within(self.request_timeout, &self.ensemble, children.map_err(translate_error))
+                .await?;
         let read_lock = |name: Name| async move {
             // Skip ZooKeeper's reserved node `/zookeeper`, which isn't a lock.
             let Ok(directory) = self.layout.root.directory(&name) else { return Ok(None) };
@@ -84,7 +85,9 @@ impl ZooKeeperInner {
         let names: Vec<Name> = children.iter().map(String::as_str).filter_map(unescape).collect();
         let mut reads = stream::iter(names).map(read_lock).buffered(MAX_CONCURRENT_READS);
         let mut infos = Vec::new();
-        while let Some(info) = reply_within(self.request_timeout, reads.try_next()).await? {
+        while let Some(info) =
+            reply_within(self.request_timeout, &self.ensemble, reads.try_next()).await?
+        {
             infos.extend(info);
         }
         Ok(infos)

@@ -98,8 +98,13 @@ impl ZooKeeper {
         let passwords = target.passwords().with_file(settings.password_file.as_deref())?;
         let ensemble = Ensemble::new(&address.hosts, passwords.clone(), !settings.tls.is_empty());
         let config = SessionConfig::new(address, passwords, settings)?;
-        let sessions =
-            SessionPool::new(config, root.clone(), events.clone(), settings.connect_timeout);
+        let sessions = SessionPool::new(
+            config,
+            ensemble.clone(),
+            root.clone(),
+            events.clone(),
+            settings.connect_timeout,
+        );
         let inner = ZooKeeperInner {
             ensemble,
             layout: PathLayout { root, naming: settings.node_layout.unwrap_or_default() },

@@ -9,7 +9,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use super::address::Root;
-use super::error::RequestError;
+use super::error::{Ensemble, RequestError};
 use super::heartbeat::Heartbeat;
 use super::session::SessionConfig;
 use crate::backend::EventSink;
@@ -24,6 +24,7 @@ type SessionOpenResult = Option<Result<Arc<Heartbeat>, RequestError>>;
 /// A pool of ZooKeeper sessions, keyed by ttl.
 pub(super) struct SessionPool {
     config: SessionConfig,
+    ensemble: Ensemble,
     root: Root,
     events: Arc<dyn EventSink>,
     connect_timeout: Duration,
@@ -82,13 +83,14 @@ impl SessionPool {
     /// Creates an empty pool. Its sessions will run on the current tokio runtime.
     pub(super) fn new(
         config: SessionConfig,
+        ensemble: Ensemble,
         root: Root,
         events: Arc<dyn EventSink>,
         connect_timeout: Duration,
     ) -> Self {
         let runtime = Handle::current();
         let state = Mutex::default();
-        SessionPool { config, root, events, connect_timeout, runtime, state }
+        SessionPool { config, ensemble, root, events, connect_timeout, runtime, state }
     }
 
     pub(super) fn runtime(&self) -> &Handle {
@@ -158,7 +160,7 @@ impl SessionPool {
             heartbeat.stop();
         }
         tokio::select! {
-            () = heartbeat.run() => {}
+            () = heartbeat.run(&self.ensemble) => {}
             () = self.wait_until_idle(ttl, generation) => {}
         }
         self.remove_session(ttl, generation);

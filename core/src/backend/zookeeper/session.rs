@@ -358,7 +358,7 @@ impl From<zk::Error> for RequestError {
             E::BadArguments(what) => {
                 RequestError::Invalid(format!("ZooKeeper rejected the request: {what}"))
             }
-            E::NoHosts => RequestError::Unreachable("no server created a session".to_owned()),
+            E::NoHosts => RequestError::Unreachable("connecting failed".to_owned()),
             E::Timeout => RequestError::Unreachable(error.to_string()),
             E::NotReadOnly | E::QuotaExceeded | E::Throttled => {
                 RequestError::Busy(error.to_string())

@@ -1,6 +1,7 @@
 //! Tests of the watchdog's decisions, with plain numbers as instants.
 
 use super::*;
+use crate::leases::counters::Counters;
 use crate::name::Name;
 use crate::options::LockOptions;
 use crate::protocol::messages::LockRequest;
@@ -8,12 +9,15 @@ use crate::protocol::timing::Validity;
 use crate::protocol::waiter::Grant;
 use crate::token::Token;
 
+mod incidents;
+
 const fn ms(n: u64) -> Duration {
     Duration::from_millis(n)
 }
 
+/// Returns an instant that the real clock never reaches, so that only the test can end a lease.
 fn at(millis: u64) -> Instant {
-    Instant::from_nanos(0).plus(ms(1_000_000 + millis))
+    Instant::from_nanos(0).plus(ms(1_000_000_000_000 + millis))
 }
 
 /// Returns an owner id without jitter.
@@ -23,6 +27,10 @@ fn owner(number: u64) -> OwnerId {
 
 /// Returns a lease that began at 0. Its deadline is at 29,698 ms.
 fn lease(number: u64, options: LockOptions) -> Arc<HeldLease> {
+    Arc::new(counted_lease(number, options, Arc::default()))
+}
+
+fn counted_lease(number: u64, options: LockOptions, counters: Arc<Counters>) -> HeldLease {
     let waiter = LockRequest {
         owner: owner(number),
         name: Name::new("a").unwrap(),
@@ -33,15 +41,7 @@ fn lease(number: u64, options: LockOptions) -> Arc<HeldLease> {
     };
     let deadline = at(29_698);
     let grant = Grant { token: Token::new(1).unwrap(), sent: at(0), deadline };
-    Arc::new(HeldLease::new(
-        Arc::new(waiter),
-        grant,
-        &options,
-        ms(2_000),
-        false,
-        at(0),
-        Arc::default(),
-    ))
+    HeldLease::new(Arc::new(waiter), grant, &options, ms(2_000), false, at(0), counters)
 }
 
 fn auto_renewed_lease() -> Arc<HeldLease> {
@@ -71,9 +71,9 @@ fn deliver_reply(
     sent: u64,
     result: Result<RenewReply>,
     now: u64,
-) {
+) -> Vec<RenewalFailure> {
     let reply = BatchReply { sent: at(sent), renewal_ids: vec![round], results: Ok(vec![result]) };
-    entries.apply_replies(reply, at(now));
+    entries.apply_replies(reply, at(now))
 }
 
 fn success() -> Result<RenewReply> {

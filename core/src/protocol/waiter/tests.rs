@@ -21,6 +21,7 @@ fn at(millis: u64) -> Instant {
 fn config(timeout: Option<Duration>) -> WaitConfig {
     WaitConfig {
         name: Name::new("a").unwrap(),
+        server: "the server at db:1".into(),
         ttl: TTL,
         schedule: PollSchedule::FAST,
         timeout,

@@ -27,7 +27,9 @@ impl QuorumInner {
         // The timeout replaces a silent connection, which must happen before the deadline.
         let longest_ttl = leases.iter().map(|lease| lease.waiter.ttl).max().unwrap_or_default();
         let timeout = self.request_timeout.min(longest_ttl / 2);
-        let renew = |node| reply_within(timeout, round.clone().run(node));
+        let renew = |node: Arc<Node>| {
+            reply_within(timeout, node.redis.server.clone(), round.clone().run(node))
+        };
         let outcome = |replies: &Replies<Vec<Result<VoteState>>>, lease: usize| {
             let states = replies.values().flat_map(|states| &states[lease]).copied();
             if is_lost(states.clone(), self.majority()) {

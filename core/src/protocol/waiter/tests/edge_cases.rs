@@ -136,3 +136,43 @@ fn an_outage_of_a_whole_request_timeout_hides_a_busy_lock() {
         assert_eq!(timeouts.take_error(at(3_000)).unwrap().kind(), expected);
     }
 }
+
+/// Returns the error of a wait whose requests get no more replies.
+fn error_in_silence(mut wait: WaitMachine, mut now: Instant) -> String {
+    loop {
+        match wait.handle(Event::Timer, now) {
+            Action::Wait(_, until) => now = until,
+            Action::Fail(error) => return error.to_string(),
+            action => panic!("{action:?}"),
+        }
+    }
+}
+
+#[test]
+fn a_missing_reply_names_the_server_and_the_whole_wait() {
+    for (timeout, waited) in [(Some(ms(0)), "2 s"), (Some(ms(12_000)), "12 s"), (None, "30 s")] {
+        let error = error_in_silence(started(config(timeout), AcquireMode::Enqueue, 0.0), at(0));
+        let start = format!("lock \"a\": the server at db:1 did not reply within {waited}; ");
+        assert!(error.starts_with(&start), "{error}");
+    }
+}
+
+#[test]
+fn a_queued_waiter_tells_the_silence_from_its_whole_wait() {
+    let mut wait = started(config(Some(ms(12_000))), AcquireMode::Enqueue, 0.0);
+    wait.handle(queued(), at(1_000));
+    let error = error_in_silence(wait, at(1_000));
+    assert!(error.contains("within 11 s, at the end of a wait of 12 s; "), "{error}");
+}
+
+#[test]
+fn a_local_waiter_reports_its_own_wait_but_keeps_the_error_of_a_backend() {
+    for (error, text) in [
+        (Error::no_reply("the server at db:1", ms(2_000)), "did not reply within 12 s"),
+        (Error::unavailable("connection refused"), "connection refused"),
+    ] {
+        let mut wait = WaitMachine::new(config(Some(ms(12_000))), AcquireMode::Enqueue, at(0));
+        let check = wait.check_local_wait(&Contact::failed(&error), Instant::NEVER, at(12_000));
+        assert!(check.unwrap_err().to_string().contains(text), "{text}");
+    }
+}
