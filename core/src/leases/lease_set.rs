@@ -56,7 +56,7 @@ impl LeaseSet {
     pub(super) fn unknown_outcome_error(&self) -> Option<Error> {
         self.describe_loss(|cause| {
             format!(
-                "others may have held the lock during your work (outcome unknown): the lease may have ended before its release, because {cause}"
+                "others may have held the lock during your work, or hold it now (outcome unknown): the release found no record of the lease, because {cause}"
             )
         })
     }
