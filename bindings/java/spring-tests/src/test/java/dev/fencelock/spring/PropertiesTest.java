@@ -158,7 +158,8 @@ class PropertiesTest {
     void anUnresolvedPlaceholderInSpringBootsServerStopsTheStart(CapturedOutput output) {
         String redis = App.BOOT == 2 ? "spring.redis." : "spring.data.redis.";
         App app = onOwnRedis(new App()).set(redis + "host=${STAGE}", redis + "password=s3cret");
-        assertFailsWithoutPassword(app, output, "Spring Boot's properties", redis + "host has an unresolved placeholder");
+        assertFailsWithoutPassword(
+                app, output, "Spring Boot's properties", redis + "host has an unresolved placeholder");
     }
 
     @Test

@@ -121,7 +121,7 @@ final class ServerUrl {
         return annotation.prefix() + "." + name;
     }
 
-    /** The core trusts the system's CA certificates, and can't read the stores of the JVM. */
+    /** Fails if TLS would need the stores of the JVM, which the core can't read. */
     private static void checkStores(boolean usesTls) {
         for (String store : Arrays.asList("javax.net.ssl.trustStore", "javax.net.ssl.keyStore")) {
             if (usesTls && System.getProperty(store) != null) {

@@ -97,6 +97,7 @@ class ServerSettingsTest {
             value = {
                 "mongodb://a.invalid                          | mongodb://a.invalid/?directConnection=true",
                 "mongodb://u:p%40@[::1]:1/shop?replicaSet=r   | mongodb://u:p%40@[::1]:1/shop?replicaSet=r",
+                "mongodb://a.invalid/?replicaSet=r;w=0;tls=true | mongodb://a.invalid/?replicaSet=r&tls=true",
                 "mongodb://a.invalid,b.invalid/?w=0&ssl=true  | mongodb://a.invalid,b.invalid/?ssl=true"
             })
     void aMongoDbUriKeepsItsDatabaseAndLosesItsTuning(String uri, String url) {
