@@ -1,9 +1,10 @@
 """Tests of signal handlers that raise: Celery's soft time limit, SIGALRM, a Ctrl-C that is
 caught."""
 
+import asyncio
 import itertools
 import sys
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 from types import FrameType
 from typing import Any
@@ -11,7 +12,7 @@ from typing import Any
 import pytest
 
 import fencelock
-from fencelock import Lock
+from fencelock import Client, Lock
 from support import wait_until
 
 pytestmark = pytest.mark.slow
@@ -108,3 +109,40 @@ def test_g7_a_handler_that_raises_at_any_moment_of_a_block_leaves_nothing(
                 left.add_note(f"after {error}")
                 raise
     assert len(kept) > 30
+
+
+async def resume(client: Client) -> object:
+    return await client.resume_async(client.lock("a").acquire().detach())
+
+
+async def enter_lease(client: Client) -> None:
+    async with await client.lock("a").acquire_async():
+        pass
+
+
+@pytest.mark.parametrize(
+    ("acquire", "step"),
+    [
+        pytest.param(lambda c: c.lock("a").acquire_async(), "_lock.link", id="acquire"),
+        pytest.param(lambda c: c.lock("a").try_acquire_async(), "_lock.link", id="try_acquire"),
+        pytest.param(lambda c: c.lock("a").__aenter__(), "_lock.link", id="block"),
+        pytest.param(lambda c: c.rlock("a").acquire_async(), "_lease.register_lease", id="rlock"),
+        pytest.param(resume, "_client.Lease", id="resume"),
+        pytest.param(enter_lease, "_lease.enter_block", id="block-of-a-lease"),
+    ],
+)
+def test_g7_a_handler_that_raises_after_the_grant_in_asyncio_leaves_nothing(
+    acquire: Callable[[Client], Awaitable[object]], step: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def handler(*_: object) -> None:
+        raise SoftTimeLimitExceeded
+
+    async def main(client: Client) -> None:
+        with pytest.raises(SoftTimeLimitExceeded) as kept:  # its traceback refers to the lease
+            await acquire(client)
+        wait_until(lambda: client.inspect("a").state == "free", limit=5)
+        del kept
+
+    monkeypatch.setattr(f"fencelock.{step}", handler)
+    with fencelock.connect("memory:") as client:
+        asyncio.run(main(client))

@@ -13,7 +13,7 @@ from ._arguments import check_option_names, internal_init
 from ._caller import active_trace
 from ._hold import Owned
 from ._info import Guarantee, LockInfo, Stats, from_json
-from ._lease import Lease, wait_for_lease
+from ._lease import Lease, wait_for_lease, wait_for_lease_async
 from ._lock import Lock
 from ._python310 import Self, Unpack
 from ._wait import wait
@@ -215,7 +215,8 @@ class Client:
 
     async def resume_async(self, detached: str) -> Lease:
         """``resume`` for asyncio. A cancelled call releases the lock if it has taken the lease."""
-        return Lease(await run(self._resume_call(detached)), self._native)
+        call = self._resume_call(detached)
+        return await wait_for_lease_async(call, lambda new: Lease(new, self._native))
 
     def _resume_call(self, detached: str) -> _native.Call:
         _exit.register()

@@ -289,9 +289,13 @@ class Lease(Transactional):
             self._abandon()
 
     async def __aenter__(self) -> Self:
-        self.check()
-        self._enter_task()
-        return self
+        try:
+            self.check()
+            self._enter_task()
+            return self
+        except BaseException:
+            self._release_if_held()
+            raise
 
     async def __aexit__(
         self,
@@ -350,6 +354,20 @@ def wait_for_lease(call: _native.Call, make: Callable[[Any], Wrapped]) -> Wrappe
     native = None
     try:
         native = wait(call)
+        return make(native)
+    except BaseException:
+        if native is not None:
+            native.abandon()
+        raise
+
+
+async def wait_for_lease_async(
+    call: _native.Call, make: Callable[[Any], Wrapped], name: str | None = None
+) -> Wrapped:
+    """``wait_for_lease`` for asyncio. Pass ``name`` if the call waits for that lock."""
+    native = None
+    try:
+        native = await run(call, name)
         return make(native)
     except BaseException:
         if native is not None:

@@ -20,7 +20,7 @@ from ._errors import InvalidArgument, LockTimeout, NotOwner
 from ._exit_guard import guarded_exit, pending_exit
 from ._hold import DETACHED, Hold, Owned
 from ._info import LockInfo, from_json
-from ._lease import Lease, wait_for_lease
+from ._lease import Lease, wait_for_lease, wait_for_lease_async
 from ._template import NameTemplate
 from ._transactional import Transactional
 from ._wait import LOCK_TIMEOUT, Timeout, wait
@@ -162,7 +162,8 @@ class Lock(Transactional):
             return hold
         if (self._native.timeout if timeout is LOCK_TIMEOUT else timeout) is None:
             check_no_self_wait(self._client, self._native.names, self._limit, is_async=True)
-        return self._wrap(owner, await run(self._acquire_call(timeout), self._name))
+        wrap = functools.partial(self._wrap, owner)
+        return await wait_for_lease_async(self._acquire_call(timeout), wrap, self._name)
 
     def _check_timeout(self, blocking: object, timeout: Timeout) -> Timeout:
         """Returns the timeout of an acquire, after a check that it agrees with ``blocking``."""
@@ -200,8 +201,10 @@ class Lock(Transactional):
             return busy
         if hold := self._reenter(owner):
             return hold
-        native = await run(self._try_acquire_call())
-        return busy if native is None else self._wrap(owner, native)
+        return await wait_for_lease_async(
+            self._try_acquire_call(),
+            lambda native: busy if native is None else self._wrap(owner, native),
+        )
 
     def _acquire_call(self, timeout: Timeout) -> _native.Call:
         _exit.register()  # at each use, because this process may be a new fork
