@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from fencelock import Client, Lease, Lock, LockTimeout, NotOwner
+from fencelock import Client, InvalidArgument, Lease, Lock, LockTimeout, NotOwner
 from support import HANG_TIMEOUT
 
 pytestmark = pytest.mark.parametrize("url", ["memory"], indirect=True)
@@ -58,6 +58,14 @@ def test_g6_only_the_lease_releases_after_its_task_has_ended(
     assert lease.held
     elsewhere(lease.release)
     assert not lock.locked()
+
+
+def test_g6_another_thread_cannot_end_one_of_several_blocks(client: Client) -> None:
+    lock = client.lock("a", shared=True)
+    with lock as first, lock as second:
+        with pytest.raises(InvalidArgument, match=r'^lock "a": this block was entered in another'):
+            in_new_thread(lambda: lock.__exit__(None, None, None))
+        assert first.held and second.held
 
 
 def test_the_error_names_both_remedies(client: Client, lock: Lock) -> None:

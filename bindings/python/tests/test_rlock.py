@@ -77,7 +77,7 @@ def test_each_hold_is_released_once(client: Client, name: str) -> None:
     inner.release()
     inner.release()
     assert not inner.held and outer.held
-    with pytest.raises(LockLost, match="hold was released"):
+    with pytest.raises(LockLost, match=f'^lock "{name}": this hold was released'):
         inner.check()
     with lock as again:
         again.release()  # leaving the block must not release the outer hold

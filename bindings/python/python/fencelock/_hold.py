@@ -61,7 +61,7 @@ class Hold(Lease):
 
     def check(self) -> None:
         if self._is_released:
-            raise LockLost(f"lock {self.name}: this hold was released")
+            raise LockLost(f'lock "{self.name}": this hold was released')
         super().check()
 
     @contextmanager

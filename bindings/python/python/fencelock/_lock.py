@@ -342,7 +342,7 @@ class Lock(Transactional):
     def _decorate(self, function: Callable[..., Any], skips: bool) -> Callable[..., Any]:
         if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
             raise TypeError(
-                f"lock {self._name}: a generator can't be decorated; use `with` inside it"
+                f'lock "{self._name}": a generator can\'t be decorated; use `with` inside it'
             )
         lock_for = self._for_calls_of(function)
 
@@ -359,8 +359,8 @@ class Lock(Transactional):
             if inspect.iscoroutine(result):
                 result.close()
                 raise TypeError(
-                    f"lock {self._name}: {function} returned a coroutine, which would run without "
-                    "the lock; decorate the `async def` itself"
+                    f'lock "{self._name}": {function} returned a coroutine, which would run '
+                    "without the lock; decorate the `async def` itself"
                 )
             return result
 
@@ -440,7 +440,7 @@ class Lock(Transactional):
             blocks = open_blocks
         if not blocks:
             raise InvalidArgument(
-                f"lock {self._name}: this block was entered in another task or thread; "
+                f'lock "{self._name}": this block was entered in another task or thread; '
                 "use `with lock.acquire() as lease:` if a block moves between them"
             )
         self._open.remove(blocks[-1])
