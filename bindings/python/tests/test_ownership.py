@@ -68,12 +68,18 @@ def test_g6_another_thread_cannot_end_one_of_several_blocks(client: Client) -> N
         assert first.held and second.held
 
 
-def test_the_error_names_both_remedies(client: Client, lock: Lock) -> None:
+@pytest.mark.parametrize("remedy", ["release", "release_async"])
+def test_the_error_begins_with_its_usual_causes_and_names_a_safe_remedy(
+    lock: Lock, remedy: str
+) -> None:
     lease = in_new_task(lock.acquire)
-    with pytest.raises(NotOwner, match=r"`lease\.release\(\)`.*`client\.force_release\(name\)`"):
+    with pytest.raises(NotOwner) as error:
         in_new_task(lock.release)
-    for name in lease.tokens:
-        client.force_release(name)
+    text = str(error.value)
+    assert text.startswith(f'lock "{lock.name}": it was already released, or its acquire failed.')
+    assert f"lease.{remedy}()" in text
+    assert "force_release" not in text  # after a failed acquire, that would break a rival's lock
+    in_new_task(getattr(lease, remedy))
     assert not lock.locked()
 
 

@@ -281,10 +281,9 @@ class Lock(Transactional):
         leases = self._unreleased(current_owner())
         if not leases:
             raise NotOwner(
-                f'lock "{self._name}": this task or thread does not hold it through this object. '
-                "A notebook's cell, or a helper under wait_for, gather or shield, can be another "
-                "task, so write `lease = lock.acquire()` and `lease.release()`. If the lease is "
-                "gone and its work has ended, call `client.force_release(name)`"
+                f'lock "{self._name}": it was already released, or its acquire failed. If another '
+                "task, thread or lock object acquired it, keep that lease, and call "
+                "`lease.release()` or `await lease.release_async()`"
             )
         leases[-1]._released_depth = len(leases)
         return leases[-1]
