@@ -3,7 +3,7 @@
 const native = require('./native.js')
 const check = require('./arguments.js')
 const { bridge, call, callSync } = require('./calls.js')
-const { ClosedError } = require('./errors.js')
+const { ClosedError, InvalidArgumentError } = require('./errors.js')
 const { fromJson } = require('./json.js')
 const { Lease } = require('./lease.js')
 const { Lock } = require('./lock.js')
@@ -84,6 +84,11 @@ class Client {
   }
 
   lock(name, options) {
+    if (Array.isArray(name)) {
+      throw new InvalidArgumentError(
+        'name must be a string, not an array. To lock several names, use `lockAll`',
+      )
+    }
     return this.#lock([check.text(name, 'name')], options)
   }
 

@@ -45,6 +45,12 @@ test('g10 an argument of a wrong type is rejected, whatever it is', async () => 
   await client.close()
 })
 
+test('g10 several names in lock point to lockAll', async () => {
+  const client = await connect('memory:')
+  assert.throws(() => client.lock(['a', 'b']), invalid('not an array', '`lockAll`'))
+  await client.close()
+})
+
 test('g10 an unknown option is rejected', async () => {
   const client = await connect('memory:')
   assert.throws(() => client.lock('a', { TTL: 500 }), invalid('TTL', 'ttl, renew'))

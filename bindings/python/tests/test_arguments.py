@@ -13,6 +13,12 @@ from fencelock import Client, InvalidArgument
 from support import wait_until
 
 
+@pytest.mark.parametrize("names", [["a", "b"], ("a", "b"), {"a", "b"}])
+def test_g10_several_names_in_lock_point_to_lock_all(client: Client, names: Any) -> None:
+    with pytest.raises(TypeError, match=r"name must be str, not .*`lock_all`"):
+        client.lock(names)
+
+
 @pytest.mark.parametrize("value", ["30", b"30", True, False, [], object(), None, 1j])
 def test_g10_a_ttl_is_a_number(client: Client, value: Any) -> None:
     with pytest.raises(TypeError, match="ttl must be a number of seconds, not"):

@@ -169,6 +169,9 @@ class Client:
 
         Raises InvalidArgument, or Unsupported if the backend lacks an option.
         """
+        if isinstance(name, list | tuple | set):
+            kind = type(name).__name__
+            raise TypeError(f"name must be str, not {kind}. To lock several names, use `lock_all`")
         given = check_option_names("lock", options, LockOptions.__annotations__)
         return Lock(self._native, [name], given)
 
