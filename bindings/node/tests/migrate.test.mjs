@@ -198,6 +198,7 @@ test("the replacement of a mutex's tryAcquire waits too", { skip: SLOW }, async 
   const mutex = new Mutex(redis, name)
   await redis.set(lock.name, 'another holder', 'PX', 500)
   assert.ok(await mutex.tryAcquire())
+  await mutex.release() // or its timer would use the closed connection during a later test
   await redis.set(lock.name, 'another holder', 'PX', 500)
   assert.ok(await run(replacement('mutex.tryAcquire'), { lock }))
 })
