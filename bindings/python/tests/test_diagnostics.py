@@ -35,6 +35,39 @@ def test_a_timeout_names_the_holder_and_the_queue_position() -> None:
         waiting.join()
 
 
+@pytest.mark.parametrize("auto_describe", [True, False])
+def test_a_prometheus_registry_adds_up_its_clients_also_closed_ones(auto_describe: bool) -> None:
+    registry = CollectorRegistry(auto_describe)
+    for starts in 1, 2, 3:
+        with fencelock.connect("memory:") as client, client.lock("orders/42"):
+            for _ in range(2):
+                fencelock.prometheus.register(client, registry)
+            client.lock(f"own{starts}/1").acquire().release()
+            assert registry.get_sample_value("fencelock_leases", {"group": "orders"}) == 1
+        lines = generate_latest(registry).decode().splitlines()
+        read = dict(line.rsplit(" ", 1) for line in lines)
+        assert len(read) == len(lines), "a series appears twice"
+        for series in 'count{group="orders"}', 'bucket{group="orders",le="+Inf"}':
+            assert float(read[f"fencelock_use_time_seconds_{series}"]) == starts
+        assert float(read['fencelock_use_time_seconds_count{group="own1"}']) == 1
+
+
+def test_a_client_can_register_during_a_scrape(monkeypatch: pytest.MonkeyPatch) -> None:
+    registry = CollectorRegistry()
+    with fencelock.connect("memory:") as first, fencelock.connect("memory:") as second:
+        for client in first, second:
+            client.lock("orders/42").acquire().release()
+
+        def stats() -> list[fencelock.Stats]:
+            fencelock.prometheus.register(second, registry)
+            return fencelock.Client.stats(first)
+
+        fencelock.prometheus.register(first, registry)
+        monkeypatch.setattr(first, "stats", stats)
+        uses = "fencelock_use_time_seconds_count", {"group": "orders"}
+        assert [registry.get_sample_value(*uses) for _ in range(2)] == [1, 2]
+
+
 def test_the_stats_reach_prometheus_and_opentelemetry() -> None:
     with fencelock.connect("memory:") as client:
         registry = CollectorRegistry()

@@ -50,6 +50,13 @@ def test_without_the_mode_no_thread_starts() -> None:
         program.end()
 
 
+def test_another_module_with_the_name_uwsgi_changes_nothing(folder: Path) -> None:
+    code = f"import sys, types; sys.modules['uwsgi'] = types.ModuleType('uwsgi'){START}work()"
+    with Program(code) as program:
+        program.end()
+    assert total(folder, USES) == 1
+
+
 def test_each_acquire_counts_once_with_a_second_call_and_a_second_client(folder: Path) -> None:
     code = f"""{START}
 from prometheus_client import generate_latest

@@ -5,6 +5,7 @@ import json
 import os
 import signal
 import socket
+import sysconfig
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -132,6 +133,91 @@ def test_a_killed_worker_of_gunicorn_holds_no_lock_in_the_metrics(
         wait_until(lambda: total(samples, "leases") == WORKERS)
         os.kill(ids[0], signal.SIGKILL)
         wait_until(lambda: total(samples, "leases") == WORKERS - 1)
+
+
+UWSGI_APP = """
+import os
+import fencelock, fencelock.prometheus
+from steps import report
+
+clients = [fencelock.connect("redis://127.0.0.1/") for _ in range(2)]
+with clients[0].lock(f"start/{os.getpid()}"):
+    pass
+
+def register():
+    for client in clients:
+        fencelock.prometheus.register(client)
+
+def work():
+    for client in clients:
+        with client.lock(f"order/{os.getpid()}"):
+            report("worked")
+
+def application(environ, start_response):
+    work()
+    start_response("200 OK", [])
+    return [b"%d" % os.getpid()]
+"""
+AT_IMPORT = "register()"
+IN_POSTFORK = "from uwsgidecorators import postfork; postfork(register)"
+UWSGI_WARNING = "register was called before uWSGI's fork"
+
+
+def start_uwsgi(service: Service, options: str, *code: str) -> int:
+    """Starts uWSGI with its log in the file `log`, and returns its port."""
+    service.write("app.py", UWSGI_APP, *code)
+    port = free_port()
+    # uWSGI has its own Python, which can import these packages whatever its version is.
+    packages = sysconfig.get_path("platlib")
+    command = f"uwsgi --http-socket=127.0.0.1:{port} --module=app --logto=log --enable-threads"
+    service.start(*f"{command} --processes=2 --pythonpath={packages} {options}".split())
+    wait_until(lambda: listens(port))
+    return port
+
+
+@pytest.mark.parametrize("master", ["--master", ""], ids=["master", "no-master"])
+def test_before_uwsgis_fork_register_warns_once_and_starts_no_thread(
+    service: Service, samples: CollectorRegistry, master: str
+) -> None:
+    get(start_uwsgi(service, master, AT_IMPORT), "")
+    # A Python thread inherits the name of its process. The native threads of `connect` don't.
+    process = Path(f"/proc/{service.processes[0].pid}")
+    names = [name.read_text() for name in process.glob("task/*/comm")]
+    assert names.count((process / "comm").read_text()) == 1
+    log = (service.folder / "log").read_text()
+    (warning,) = [line for line in log.splitlines() if UWSGI_WARNING in line]
+    assert all(remedy in warning for remedy in ("lazy-apps", "enable-threads", "@postfork"))
+
+
+@pytest.mark.parametrize(
+    ("options", "code", "warnings"),
+    [
+        pytest.param("--master --lazy-apps", [AT_IMPORT], 0, id="lazy-apps"),
+        pytest.param("--lazy-apps", [AT_IMPORT], 0, id="lazy-apps-no-master"),
+        pytest.param("--master", [IN_POSTFORK], 0, id="postfork"),
+        pytest.param("--master", [AT_IMPORT, IN_POSTFORK], 1, id="postfork-after-the-warning"),
+    ],
+)
+def test_uwsgi_counts_each_acquire_with_each_remedy(
+    service: Service, samples: CollectorRegistry, options: str, code: list[str], warnings: int
+) -> None:
+    if "--master" in options:  # only a master replaces workers
+        options += " --max-requests=3 --min-worker-lifetime=0 --forkbomb-delay=0"
+    port = start_uwsgi(service, options, *code)
+    workers = {get(port, "") for _ in range(10)}
+    assert len(workers) > 2 or "--master" not in options
+    wait_until(lambda: total(samples, "use_time_seconds_count") == 20)
+    assert (service.folder / "log").read_text().count(UWSGI_WARNING) == warnings
+
+
+def test_a_mule_and_a_spooler_of_uwsgi_count_their_acquires(
+    service: Service, samples: CollectorRegistry
+) -> None:
+    (service.folder / "spool").mkdir()
+    start_uwsgi(service, "--master --mule --spooler=spool", IN_POSTFORK, "postfork(work)")
+    service.wait_for("worked", 8)
+    wait_until(lambda: total(samples, "use_time_seconds_count") == 8)
+    assert UWSGI_WARNING not in (service.folder / "log").read_text()
 
 
 TASKS = """

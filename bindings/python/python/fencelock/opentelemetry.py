@@ -18,7 +18,10 @@ from ._info import Histogram, Stats
 
 
 def instrument(client: Client, meter_provider: MeterProvider | None = None) -> None:
-    """Exports the stats of ``client`` to OpenTelemetry, by group of locks."""
+    """Exports the stats of ``client`` to OpenTelemetry, by group of locks.
+
+    A meter provider only exports its first client.
+    """
     meter = get_meter("fencelock", _native.__version__, meter_provider)
     bounds = _native.BUCKETS
 

@@ -8,8 +8,10 @@ It needs the package ``prometheus-client``.
 """
 
 import atexit
+import functools
 import logging
 import os
+import sys
 from _thread import start_new_thread
 from collections.abc import Callable, Iterator
 from threading import Lock
@@ -24,6 +26,7 @@ from prometheus_client.core import (
     Metric,
 )
 from prometheus_client.registry import Collector
+from prometheus_client.samples import Sample
 
 from ._client import Client
 from ._info import Histogram
@@ -32,18 +35,48 @@ from ._info import Histogram
 def register(client: Client, registry: CollectorRegistry = REGISTRY) -> Callable[..., None]:
     """Adds the stats of ``client`` to ``registry``, by group of locks, unless they are there.
 
+    A registry shows the sum of its clients. A closed client stays in that sum, so no total falls.
+
     In prometheus-client's multiprocess mode, a thread also copies them to that library's files,
     once a second and at exit. Returns a function that copies them at once, for workers that run no
     exit functions. It ignores its arguments, and does nothing without that mode. Don't pass the
     registry of your ``MultiProcessCollector``, which would then show each series twice.
+
+    With uWSGI, set ``enable-threads``, and either set ``lazy-apps`` or call this function in
+    ``@postfork``. A call before uWSGI's fork logs a warning, and adds nothing to the copies.
     """
-    clients = _registered.setdefault(registry, set())
-    if client not in clients:
-        registry.register(_StatsCollector(client))
-        clients.add(client)
+    with _registering:
+        if registry not in _collectors:
+            registry.register(collector := _StatsCollector())
+            _collectors[registry] = collector
+        _collectors[registry].add(client)
     if "PROMETHEUS_MULTIPROC_DIR" in os.environ or "prometheus_multiproc_dir" in os.environ:
-        _copier.add(client)
+        if _is_before_uwsgi_fork():
+            _warn_once_about_uwsgi()
+        else:
+            _copier.add(client)
     return _copier.copy
+
+
+def _is_before_uwsgi_fork() -> bool:
+    """Returns True in the process that loads the application for uWSGI's workers.
+
+    uWSGI forks without Python's fork handlers, so a thread in that process would copy nothing for
+    the workers, and a worker would hang if that thread had the GIL at the fork.
+    """
+    uwsgi = sys.modules.get("uwsgi")
+    if uwsgi is None or not hasattr(uwsgi, "masterpid"):  # another module can have this name
+        return False
+    # Mules and spoolers have the id 0 too. Without a master, its pid is 0.
+    return uwsgi.worker_id() == 0 and uwsgi.masterpid() in (0, os.getpid())
+
+
+@functools.cache
+def _warn_once_about_uwsgi() -> None:
+    logging.getLogger("fencelock").warning(
+        "register was called before uWSGI's fork, so this call exports no metrics; "
+        "set enable-threads, and either set lazy-apps or call register in @postfork"
+    )
 
 
 class _Copier:
@@ -110,13 +143,18 @@ _COPY_FAILED = (
     "cannot copy the metrics: %s; they need prometheus-client 0.15 or later, "
     "and a writable folder in PROMETHEUS_MULTIPROC_DIR"
 )
-_registered: WeakKeyDictionary[CollectorRegistry, set[Client]] = WeakKeyDictionary()
+_collectors: WeakKeyDictionary[CollectorRegistry, "_StatsCollector"] = WeakKeyDictionary()
+_registering = Lock()
 _copier = _Copier()
 
 
 class _StatsCollector(Collector):
-    def __init__(self, client: Client) -> None:
-        self._client = client
+    def __init__(self, *clients: Client) -> None:
+        self._clients = clients
+
+    def add(self, client: Client) -> None:
+        if client not in self._clients:
+            self._clients += (client,)  # a new tuple, because a scrape may be reading the old one
 
     def collect(self) -> Iterator[Metric]:
         group, outcome, reason = ["group"], ["group", "outcome"], ["group", "reason"]
@@ -132,7 +170,7 @@ class _StatsCollector(Collector):
         failures = CounterMetricFamily(
             "fencelock_renewal_failures", "Renewals that failed", labels=group
         )
-        for stats in self._client.stats():
+        for stats in (stats for client in self._clients for stats in client.stats()):
             here = [stats.group]
             for how, time in stats.wait_time.items():
                 waits.add_metric([*here, how], _buckets(time), time.sum_ms / 1000)
@@ -142,7 +180,18 @@ class _StatsCollector(Collector):
             lost.add_metric([*here, "expired"], stats.expired)
             lost.add_metric([*here, "revoked"], stats.revoked)
             failures.add_metric(here, stats.renewal_failures)
-        yield from (waits, uses, pending, leases, lost, failures)
+        yield from map(_add_up, (waits, uses, pending, leases, lost, failures))
+
+
+def _add_up(family: Metric) -> Metric:
+    """Replaces the samples of each series by their sum, because clients can share a group."""
+    totals: dict[tuple[str, ...], Sample] = {}
+    for sample in family.samples:
+        key = (sample.name, *sample.labels.values())
+        earlier = totals[key].value if key in totals else 0
+        totals[key] = sample._replace(value=earlier + sample.value)
+    family.samples = list(totals.values())
+    return family
 
 
 def _buckets(time: Histogram) -> list[tuple[str, float]]:
