@@ -6,12 +6,14 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import dev.fencelock.Fencelock;
 import dev.fencelock.InvalidArgumentException;
 import dev.fencelock.LockLostException;
+import dev.fencelock.LockOptions;
 import dev.fencelock.NamedLock;
 import dev.fencelock.RustLock;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
+import java.util.function.Consumer;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
@@ -31,6 +33,16 @@ class LostLockTest {
 
         @Locked(value = "job", maxHold = "1s")
         public void runBriefly(Runnable body) {
+            body.run();
+        }
+
+        @Locked(value = "job", shared = true)
+        public void read(Runnable body) {
+            body.run();
+        }
+
+        @Locked(value = "job", limit = 5)
+        public void runWithPermit(Runnable body) {
             body.run();
         }
     }
@@ -61,6 +73,25 @@ class LostLockTest {
         assertThrows(LockLostException.class, () -> jobs.runBriefly(hang));
         jobs.runBriefly(() -> runs.add("next call"));
         assertThat(runs).containsExactly("next holder", "next call");
+    }
+
+    @Test
+    void g2RenewFindsTheLossOfAReaderOrAPermitWithTheAnnotationsOptions() {
+        assertRenewFindsALoss(jobs::read, LockOptions.defaults().shared());
+        assertRenewFindsALoss(jobs::runWithPermit, LockOptions.defaults().limit(5));
+    }
+
+    private void assertRenewFindsALoss(Consumer<Runnable> method, LockOptions options) {
+        NamedLock same = app.bean(Fencelock.class).lock("job", options);
+        runs.clear();
+        Runnable body = () -> {
+            same.renew();
+            app.other().forceRelease("job");
+            assertThrows(LockLostException.class, same::renew);
+            runs.add("stopped");
+        };
+        assertThrows(LockLostException.class, () -> method.accept(body));
+        assertThat(runs).containsExactly("stopped");
     }
 
     @Test
