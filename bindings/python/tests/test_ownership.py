@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from fencelock import Client, Lease, Lock, LockTimeout, NotOwner
+from fencelock import Client, InvalidArgument, Lease, Lock, LockTimeout, NotOwner
 from support import HANG_TIMEOUT
 
 pytestmark = pytest.mark.parametrize("url", ["memory"], indirect=True)
@@ -60,12 +60,26 @@ def test_g6_only_the_lease_releases_after_its_task_has_ended(
     assert not lock.locked()
 
 
-def test_the_error_names_both_remedies(client: Client, lock: Lock) -> None:
+def test_g6_another_thread_cannot_end_one_of_several_blocks(client: Client) -> None:
+    lock = client.lock("a", shared=True)
+    with lock as first, lock as second:
+        with pytest.raises(InvalidArgument, match=r'^lock "a": this block was entered in another'):
+            in_new_thread(lambda: lock.__exit__(None, None, None))
+        assert first.held and second.held
+
+
+@pytest.mark.parametrize("remedy", ["release", "release_async"])
+def test_the_error_begins_with_its_usual_causes_and_names_a_safe_remedy(
+    lock: Lock, remedy: str
+) -> None:
     lease = in_new_task(lock.acquire)
-    with pytest.raises(NotOwner, match=r"`lease\.release\(\)`.*`client\.force_release\(name\)`"):
+    with pytest.raises(NotOwner) as error:
         in_new_task(lock.release)
-    for name in lease.tokens:
-        client.force_release(name)
+    text = str(error.value)
+    assert text.startswith(f'lock "{lock.name}": it was already released, or its acquire failed.')
+    assert f"lease.{remedy}()" in text
+    assert "force_release" not in text  # after a failed acquire, that would break a rival's lock
+    in_new_task(getattr(lease, remedy))
     assert not lock.locked()
 
 

@@ -20,7 +20,7 @@ from ._errors import InvalidArgument, LockTimeout, NotOwner
 from ._exit_guard import guarded_exit, pending_exit
 from ._hold import DETACHED, Hold, Owned
 from ._info import LockInfo, from_json
-from ._lease import Lease, wait_for_lease
+from ._lease import Lease, wait_for_lease, wait_for_lease_async
 from ._template import NameTemplate
 from ._transactional import Transactional
 from ._wait import LOCK_TIMEOUT, Timeout, wait
@@ -162,7 +162,8 @@ class Lock(Transactional):
             return hold
         if (self._native.timeout if timeout is LOCK_TIMEOUT else timeout) is None:
             check_no_self_wait(self._client, self._native.names, self._limit, is_async=True)
-        return self._wrap(owner, await run(self._acquire_call(timeout), self._name))
+        wrap = functools.partial(self._wrap, owner)
+        return await wait_for_lease_async(self._acquire_call(timeout), wrap, self._name)
 
     def _check_timeout(self, blocking: object, timeout: Timeout) -> Timeout:
         """Returns the timeout of an acquire, after a check that it agrees with ``blocking``."""
@@ -200,8 +201,10 @@ class Lock(Transactional):
             return busy
         if hold := self._reenter(owner):
             return hold
-        native = await run(self._try_acquire_call())
-        return busy if native is None else self._wrap(owner, native)
+        return await wait_for_lease_async(
+            self._try_acquire_call(),
+            lambda native: busy if native is None else self._wrap(owner, native),
+        )
 
     def _acquire_call(self, timeout: Timeout) -> _native.Call:
         _exit.register()  # at each use, because this process may be a new fork
@@ -278,10 +281,9 @@ class Lock(Transactional):
         leases = self._unreleased(current_owner())
         if not leases:
             raise NotOwner(
-                f'lock "{self._name}": this task or thread does not hold it through this object. '
-                "A notebook's cell, or a helper under wait_for, gather or shield, can be another "
-                "task, so write `lease = lock.acquire()` and `lease.release()`. If the lease is "
-                "gone and its work has ended, call `client.force_release(name)`"
+                f'lock "{self._name}": it was already released, or its acquire failed. If another '
+                "task, thread or lock object acquired it, keep that lease, and call "
+                "`lease.release()` or `await lease.release_async()`"
             )
         leases[-1]._released_depth = len(leases)
         return leases[-1]
@@ -339,7 +341,7 @@ class Lock(Transactional):
     def _decorate(self, function: Callable[..., Any], skips: bool) -> Callable[..., Any]:
         if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
             raise TypeError(
-                f"lock {self._name}: a generator can't be decorated; use `with` inside it"
+                f'lock "{self._name}": a generator can\'t be decorated; use `with` inside it'
             )
         lock_for = self._for_calls_of(function)
 
@@ -356,8 +358,8 @@ class Lock(Transactional):
             if inspect.iscoroutine(result):
                 result.close()
                 raise TypeError(
-                    f"lock {self._name}: {function} returned a coroutine, which would run without "
-                    "the lock; decorate the `async def` itself"
+                    f'lock "{self._name}": {function} returned a coroutine, which would run '
+                    "without the lock; decorate the `async def` itself"
                 )
             return result
 
@@ -437,7 +439,7 @@ class Lock(Transactional):
             blocks = open_blocks
         if not blocks:
             raise InvalidArgument(
-                f"lock {self._name}: this block was entered in another task or thread; "
+                f'lock "{self._name}": this block was entered in another task or thread; '
                 "use `with lock.acquire() as lease:` if a block moves between them"
             )
         self._open.remove(blocks[-1])
