@@ -191,6 +191,11 @@ impl Error {
         self
     }
 
+    /// Adds the caller's whole wait to the error of its last attempt.
+    pub(crate) fn gave_up_after(self, waited: Duration) -> Self {
+        self.and(format_args!("; gave up after {}", HumanDuration(waited)))
+    }
+
     /// Adds the error of an earlier attempt to a missing reply, unless it only repeats the message.
     pub(crate) fn after(self, earlier: Option<&Error>) -> Self {
         match earlier.filter(|earlier| !earlier.is_missing_reply) {

@@ -69,7 +69,8 @@ pub(crate) trait EventSink: Send + Sync {
     fn on_notifications_missed(&self);
 
     /// Called when this lease's session is known to last at least until `until`.
-    fn on_lease_extended(&self, owner: OwnerId, until: Instant);
+    /// `has_recovered` is false while that instant still counts from before a broken connection.
+    fn on_lease_extended(&self, owner: OwnerId, until: Instant, has_recovered: bool);
 
     /// Called when the connection that keeps this lease's session alive has broken.
     fn on_renewal_failed(&self, owner: OwnerId, error: &Error);

@@ -173,6 +173,10 @@ impl HeldLease {
         }
     }
 
+    pub(super) fn forget_error(&self) {
+        self.renewals().last_error = None;
+    }
+
     /// Returns the last error since the last renewal.
     pub(super) fn last_error(&self) -> Option<Arc<Error>> {
         self.renewals().last_error.clone()
@@ -283,7 +287,7 @@ impl HeldLease {
         match self.max_hold {
             Some(max_hold) if !self.can_extend() => LossCause::MaxHold(max_hold),
             _ if self.auto_renew || has_session_failed => LossCause::NoRenewal(self.last_error()),
-            _ => LossCause::Ttl,
+            _ => LossCause::Ttl(self.last_error()),
         }
     }
 
@@ -326,7 +330,10 @@ impl HeldLease {
         // A lease that has passed its deadline stays lost, even if the backend still stores it.
         if self.state_at(now) == LeaseState::Held {
             self.deadline.fetch_max(deadline.as_nanos(), Ordering::AcqRel);
-            *self.renewals() = RenewalHistory { renewed_at: now, ..RenewalHistory::default() };
+            let mut renewals = self.renewals();
+            (renewals.renewed_at, renewals.has_warned) = (now, false);
+            // One heartbeat doesn't renew a session, so its backend says when the outage is over.
+            renewals.last_error.take_if(|_| !self.is_in_session);
         }
     }
 

@@ -13,8 +13,8 @@ use crate::runtime::clock::Instant;
 pub(crate) enum LossCause {
     /// The lease reached this `max_hold`.
     MaxHold(Duration),
-    /// A lease without automatic renewal reached its end.
-    Ttl,
+    /// A lease without automatic renewal reached its end. Has the last error, as from `renew`.
+    Ttl(Option<Arc<Error>>),
     /// The deadline came before a renewal succeeded. Has the last error since the last success.
     NoRenewal(Option<Arc<Error>>),
     /// Before the deadline, the server said that it doesn't have the lease.
@@ -28,7 +28,7 @@ impl LossCause {
     pub(super) fn label(&self) -> &'static str {
         match self {
             LossCause::MaxHold(_) => "max_hold",
-            LossCause::Ttl => "ttl",
+            LossCause::Ttl(_) => "ttl",
             LossCause::NoRenewal(_) => "no_renewal",
             LossCause::Revoked => "revoked",
             LossCause::Closed => "closed",
@@ -37,7 +37,7 @@ impl LossCause {
 
     pub(super) fn last_error(&self) -> Option<&Error> {
         match self {
-            LossCause::NoRenewal(error) => error.as_deref(),
+            LossCause::Ttl(error) | LossCause::NoRenewal(error) => error.as_deref(),
             _ => None,
         }
     }
@@ -46,12 +46,14 @@ impl LossCause {
 /// Formats the words that follow "the lease is lost because".
 impl fmt::Display for LossCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        const TTL: &str = "it reached its ttl and wasn't renewed automatically";
         const NO_RENEWAL: &str = "no renewal succeeded before its deadline";
         match self {
             LossCause::MaxHold(max) => {
                 write!(f, "it reached its max_hold of {}", HumanDuration(*max))
             }
-            LossCause::Ttl => f.write_str("it reached its ttl and wasn't renewed automatically"),
+            LossCause::Ttl(Some(error)) => write!(f, "{TTL} (last error: {error})"),
+            LossCause::Ttl(None) => f.write_str(TTL),
             LossCause::NoRenewal(Some(error)) => write!(f, "{NO_RENEWAL} (last error: {error})"),
             LossCause::NoRenewal(None) => {
                 write!(f, "{NO_RENEWAL} (the server was slow, or this process stood still)")

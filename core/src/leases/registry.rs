@@ -113,9 +113,12 @@ impl EventSink for Registry {
         self.entries().inboxes().for_each(Inbox::mark_lock_changed);
     }
 
-    fn on_lease_extended(&self, owner: OwnerId, until: Instant) {
+    fn on_lease_extended(&self, owner: OwnerId, until: Instant, has_recovered: bool) {
         if let Some(Entry::Lease(lease)) = self.entries().by_owner.get(&owner) {
             lease.held.extend_deadline_to(until, Instant::now());
+            if has_recovered {
+                lease.held.forget_error();
+            }
         }
     }
 

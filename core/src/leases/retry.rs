@@ -57,7 +57,10 @@ impl<'a> Retry<'a> {
                 held.record_error(&error, Instant::now());
             }
             if Instant::now().plus(INITIAL_BACKOFF) >= self.until {
-                return Err(error);
+                return Err(match error.is_missing_reply() {
+                    true => error,
+                    false => error.gave_up_after(started.until(Instant::now())),
+                });
             }
             let delay = backoff.min(self.next_timeout() / 4);
             let delay = delay - OwnerId::random().jitter(delay / 2);

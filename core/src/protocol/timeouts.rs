@@ -11,7 +11,6 @@
 
 use std::time::Duration;
 
-use crate::diagnostics::describe::HumanDuration;
 use crate::error::Error;
 use crate::protocol::contact::Contact;
 use crate::protocol::instant::Instant;
@@ -142,7 +141,7 @@ impl Timeouts {
             (None, None) => timed_out,
             (None, Some(outage)) if is_brief(&outage) => timed_out.with_source(outage.last_error),
             (_, Some(Outage { last_error, .. })) if !last_error.is_missing_reply() => {
-                last_error.for_lock(name)
+                last_error.gave_up_after(self.started.until(now)).for_lock(name)
             }
             _ => self.no_reply_error(now).for_lock(name),
         })
@@ -150,12 +149,11 @@ impl Timeouts {
 
     /// Describes the whole wait, because the timeout of one attempt means nothing to the caller.
     fn no_reply_error(&self, now: Instant) -> Error {
-        let (server, waited) = (&self.config.server, self.started.until(now));
-        let error = match self.last_reply.filter(|&time| time > self.started) {
-            Some(time) => Error::no_reply(server, time.until(now))
-                .and(format_args!(", at the end of a wait of {}", HumanDuration(waited))),
-            None => Error::no_reply(server, waited),
-        };
+        let since = self.last_reply.map_or(self.started, |time| time.max(self.started));
+        let mut error = Error::no_reply(&self.config.server, since.until(now));
+        if since > self.started {
+            error = error.gave_up_after(self.started.until(now));
+        }
         error.and("; check that it is running, and raise request_timeout if it is only slow")
     }
 }

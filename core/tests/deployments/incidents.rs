@@ -78,18 +78,18 @@ async fn check_outage(url: &str, begin_outage: impl FnOnce()) {
     let client = Client::connect(url).await.unwrap();
     let lease = hold(&client, LockOptions::new().ttl(TTL)).await;
     let released = hold(&client, LockOptions::new().ttl(TTL)).await;
+    let fixed = hold(&client, LockOptions::new().ttl(TTL).renew(false)).await;
     block_in_place(begin_outage);
     let names_server = |text: &str| text.contains("127.0.0.1:");
     let check_unavailable = |error: Error, waited: u64| {
         let text = error.to_string();
         assert!(error.kind() == ErrorKind::Unavailable && names_server(&text), "{text}");
-        if let Some((_, time)) = text.split_once("did not reply within ") {
-            let seconds: f64 = time.split_once(" s").expect(&text).0.parse().expect(&text);
-            assert!(seconds >= waited as f64 * 0.9, "{text}");
-        }
+        let wait = text.split_once("gave up after ").or(text.split_once("did not reply within "));
+        let (seconds, _) = wait.and_then(|(_, time)| time.split_once(" s")).expect(&text);
+        assert!(seconds.parse::<f64>().expect(&text) >= waited as f64 * 0.9, "{text}");
     };
     let free = client.lock("free").unwrap();
-    let (loss, acquire, release, guarantees) = tokio::join!(
+    let (loss, acquire, release, guarantees, renewal) = tokio::join!(
         check_loss(&lease, "no_renewal", "no renewal succeeded before its deadline (last error: "),
         free.acquire_timeout(ms(12_000)),
         async {
@@ -98,8 +98,11 @@ async fn check_outage(url: &str, begin_outage: impl FnOnce()) {
             released.release_after_block().await
         },
         client.guarantees(),
+        fixed.renew(),
     );
-    assert!(names_server(&loss.to_string()), "{loss}");
+    for error in [loss, renewal.unwrap_err()] {
+        assert!(names_server(&error.to_string()), "{error}");
+    }
     let warnings = warnings(&lease);
     assert!(warnings.len() == 2 && warnings.iter().all(|it| names_server(it)), "{warnings:?}");
     assert!(warnings[0].starts_with("message=renewal failed"), "{warnings:?}");
@@ -193,6 +196,18 @@ fn mongodb_url(host: String) -> String {
 incidents_of!(redis, RedisServer, |host| format!("redis://{host}/"));
 incidents_of!(mongodb, MongoServer, mongodb_url);
 incidents_of!(zookeeper, ZooKeeperServer, |host| format!("zookeeper://{host}/"));
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_outage_of_zookeeper_stays_the_cause_if_it_ends_too_late_for_two_heartbeats() {
+    let server = block_in_place(ZooKeeperServer::start);
+    let proxy = Proxy::to(server.port());
+    let client = Client::connect(&format!("zookeeper://{}/", proxy.host())).await.unwrap();
+    let lease = hold(&client, LockOptions::new().ttl(TTL)).await;
+    proxy.cut();
+    sleep(lease.remaining() - TTL / 8).await;
+    proxy.heal();
+    check_loss(&lease, "no_renewal", "(last error: the connection to ZooKeeper at").await;
+}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn slow_replies_of_redis_and_mongodb_are_no_failed_renewals() {

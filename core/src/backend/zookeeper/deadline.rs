@@ -30,6 +30,8 @@ pub(super) struct DeadlineTracker {
     /// earlier than this.
     timeout_start: Instant,
     last_write: Instant,
+    /// The instant at which a connection last broke. The deadline doesn't depend on it.
+    pub(super) broken_at: Option<Instant>,
     /// The send times of recent writes, oldest first. Each is a candidate for `timeout_start`.
     samples: VecDeque<Instant>,
 }
@@ -43,6 +45,7 @@ impl DeadlineTracker {
             ttl,
             timeout_start: requested_at,
             last_write: requested_at,
+            broken_at: None,
             samples: VecDeque::from([requested_at]),
         }
     }
@@ -79,6 +82,11 @@ impl DeadlineTracker {
         deadline(self.timeout_start, self.timeout).min(deadline(self.last_write, self.ttl))
     }
 
+    /// Returns true unless the deadline still counts from before a broken connection.
+    pub(super) fn has_recovered(&self) -> bool {
+        self.broken_at.is_none_or(|broken_at| broken_at <= self.timeout_start)
+    }
+
     /// Returns the time between two heartbeats.
     ///
     /// Three intervals are just longer than `min_write_gap`, so the deadline counts from at most
@@ -106,6 +114,17 @@ mod tests {
 
     fn at(millis: u64) -> Instant {
         Instant::from_nanos(0).plus(ms(1_000_000 + millis))
+    }
+
+    #[test]
+    fn a_session_recovers_from_a_broken_connection_with_its_second_write() {
+        let mut tracker = DeadlineTracker::new(at(0), TIMEOUT, TIMEOUT);
+        assert!(tracker.has_recovered());
+        tracker.broken_at = Some(at(100));
+        for (sent, has_recovered) in [(2_000, false), (2_999, false), (3_000, true)] {
+            tracker.record_write(at(sent));
+            assert_eq!(tracker.has_recovered(), has_recovered, "at {sent}");
+        }
     }
 
     /// Returns the deadline for this `timeout_start`: 42 ms before the timeout of 4 s.

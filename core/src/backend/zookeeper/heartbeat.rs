@@ -113,6 +113,7 @@ impl Heartbeat {
 
     /// Counts a failed renewal for each lease, because no heartbeat can be sent.
     fn report_broken_connection(&self, ensemble: &Ensemble) {
+        lock_mutex(&self.tracker).broken_at = Some(Instant::now());
         let error = Error::unavailable(format!("the connection to {ensemble} broke or timed out"));
         for node in self.filter_nodes(|node| node.is_granted() && !node.is_releasing()) {
             self.events.on_renewal_failed(node.owner(), &error);
@@ -234,8 +235,9 @@ impl Heartbeat {
             return;
         }
         let deadline = self.deadline();
+        let has_recovered = lock_mutex(&self.tracker).has_recovered();
         for node in held {
-            self.events.on_lease_extended(node.owner(), deadline);
+            self.events.on_lease_extended(node.owner(), deadline, has_recovered);
         }
         // Repeat `on_revoked` for externally deleted nodes. The client ignores the event if it
         // arrives before the client has registered the lease.

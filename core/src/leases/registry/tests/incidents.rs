@@ -134,6 +134,13 @@ fn a_loss_names_the_last_error_between_the_last_success_and_the_deadline() {
 }
 
 #[test]
+fn a_fixed_lease_names_the_error_of_a_manual_renewal() {
+    let fixture = Fixture::new(LockOptions::new().renew(false));
+    fixture.held.record_error(&Error::unavailable("refused"), at(10_000));
+    assert_eq!(fixture.cause(DEADLINE), format!("{TTL} (last error: refused)"));
+}
+
+#[test]
 fn a_successor_in_a_turn_knows_the_error_of_its_grant() {
     let mut fixture = Fixture::new(LockOptions::new());
     fixture.held.record_error(&Error::unavailable("refused"), at(1));

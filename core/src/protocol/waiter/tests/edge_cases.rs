@@ -162,14 +162,14 @@ fn a_queued_waiter_tells_the_silence_from_its_whole_wait() {
     let mut wait = started(config(Some(ms(12_000))), AcquireMode::Enqueue, 0.0);
     wait.handle(queued(), at(1_000));
     let error = error_in_silence(wait, at(1_000));
-    assert!(error.contains("within 11 s, at the end of a wait of 12 s; "), "{error}");
+    assert!(error.contains("within 11 s; gave up after 12 s; "), "{error}");
 }
 
 #[test]
 fn a_local_waiter_reports_its_own_wait_but_keeps_the_error_of_a_backend() {
     for (error, text) in [
         (Error::no_reply("the server at db:1", ms(2_000)), "did not reply within 12 s"),
-        (Error::unavailable("connection refused"), "connection refused"),
+        (Error::unavailable("connection refused"), "connection refused; gave up after 12 s"),
     ] {
         let mut wait = WaitMachine::new(config(Some(ms(12_000))), AcquireMode::Enqueue, at(0));
         let check = wait.check_local_wait(&Contact::failed(&error), Instant::NEVER, at(12_000));
