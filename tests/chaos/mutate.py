@@ -50,9 +50,8 @@ QUORUM_SELECTIONS = [
 # The simulator must catch the mutants with this prefix, within this many seeds.
 SIMULATED = "simulated: "
 MAX_SEEDS = 20_000
-# The central ones must fail within the seeds of `make test`; see tests/sim/tests/seeds.rs.
-FIXED_SEEDS = 92
-EXTRA_SEED = 240
+# The list `QUICK_SEEDS` in this file must have the first failing seed of each of those mutants.
+SEEDS_FILE = "tests/sim/tests/seeds.rs"
 # Other mutants get this many seeds if no test catches them.
 LAST_RESORT_SEEDS = 2_000
 
@@ -75,10 +74,7 @@ class Mutant:
 
     def seeds(self) -> int:
         """Returns the number of seeds to simulate after the selections have passed."""
-        if self.name.startswith(SIMULATED):
-            is_central = any(self.name == name for name, *_ in simulated.CENTRAL)
-            return FIXED_SEEDS if is_central else MAX_SEEDS
-        return LAST_RESORT_SEEDS
+        return MAX_SEEDS if self.name.startswith(SIMULATED) else LAST_RESORT_SEEDS
 
     def mutated_files(self, root: Path) -> dict[Path, str]:
         """Returns the new text of each file. Raises LookupError if an edit doesn't apply."""
@@ -97,6 +93,14 @@ MUTANTS = [
     for module in (redis, quorum, simulated)
     for name, *edits in module.MUTANTS
 ]
+
+
+def read_quick_seeds() -> set[int]:
+    """Returns the seeds that `make test` simulates."""
+    found = re.search(r"const QUICK_SEEDS:[^=]*=([^;]*);", (ROOT / SEEDS_FILE).read_text())
+    if not found:
+        sys.exit(f"{SEEDS_FILE} has no list QUICK_SEEDS")
+    return {int(seed) for seed in re.findall(r"\d[\d_]*", found[1])}
 
 
 def copy_work_tree() -> None:
@@ -190,7 +194,7 @@ def check_applies(mutants: list[Mutant]) -> list[str]:
     return problems
 
 
-def check_caught(mutants: list[Mutant]) -> list[str]:
+def check_caught(mutants: list[Mutant], quick_seeds: set[int]) -> list[str]:
     copy_work_tree()
     timeouts: dict[str, float] = {}
     for selection in [selection for mutant in mutants for selection in mutant.selections()]:
@@ -206,7 +210,7 @@ def check_caught(mutants: list[Mutant]) -> list[str]:
         for selection in mutant.selections():
             if failure := first_failure(selection, timeouts[selection]):
                 return failure
-        if found := first_failing_seed(mutant.seeds()) or first_failing_seed(1, first=EXTRA_SEED):
+        if found := first_failing_seed(mutant.seeds()):
             failures[mutant.name] = found
             return f"SEED={found.seed}: {found.message}"
         return None
@@ -222,6 +226,9 @@ def check_caught(mutants: list[Mutant]) -> list[str]:
     for seed in sorted({found.seed for found in failures.values()}):
         if first_failing_seed(1, first=seed):
             return [*problems, f"SEED={seed} fails without any mutant"]
+    for name, (seed, _) in failures.items():
+        if name.startswith(SIMULATED) and seed not in quick_seeds:
+            problems.append(f"{name}: add the seed {seed} to QUICK_SEEDS in {SEEDS_FILE}")
     publish(failures)
     return problems
 
@@ -234,9 +241,10 @@ def main() -> None:
     mutants = [m for m in MUTANTS if any(word in m.name for word in options.words or [""])]
     if not mutants:
         sys.exit(f"no mutant matches {options.words}")
+    quick_seeds = read_quick_seeds()
     problems = check_applies(mutants)
     if not problems and not options.check:
-        problems = check_caught(mutants)
+        problems = check_caught(mutants, quick_seeds)
     print("\n".join([*problems, f"{len(mutants)} mutants, {len(problems)} problems"]))
     sys.exit(bool(problems))
 

@@ -9,8 +9,7 @@ LUA = REDIS + "lua/"
 QUORUM = REDIS + "quorum/"
 SERVICE = QUORUM + "lua/service.lua"
 
-# The fixed seeds of `make test` must find these.
-CENTRAL = [
+MUTANTS = [
     ("simulated: the watchdog never retries a renewal", CORE + "leases/registry.rs",
            "now.plus(timeout.max(MIN_RENEWAL_DELAY)).min(deadline)", "{ let _ = timeout; deadline }",
            CORE + "leases/registry.rs",
@@ -45,10 +44,6 @@ CENTRAL = [
            "start + wait_ms * 1000", "start + wait_ms * 250"),
     ("simulated: a server votes after a restart from a snapshot", SERVICE,
            "if run_id and stored_run == run_id then", "if run_id then"),
-]
-
-MUTANTS = [
-    *CENTRAL,
     ("simulated: a late renewal shortens a lease", LUA + "renew.lua",
            "  left = math.max(left, redis.call('PTTL', KEYS[1]))\n", ""),
     ("simulated: a cooldown wakes no waiter", LUA + "release.lua",

@@ -1,18 +1,23 @@
-//! The seeds of `make test`. `make simulate` runs new ones.
+//! The fixed seeds. `make simulate` runs new ones.
 
 use std::thread;
 
 use fencelock_sim::{Mode, Report, Topology, simulate};
 
-const SEEDS: std::ops::Range<u64> = 0..92;
+/// The first twenty seeds, and the first failing seed of each planted bug. `make planted-bugs`
+/// reads this list, and names each seed that is missing.
+const QUICK_SEEDS: &[u64] = &[
+    0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 29, 43, 48, 62, 80, 118,
+    240,
+];
 
 fn run(seed: u64) -> Report {
     simulate(seed, Mode::Quiet).unwrap_or_else(|failure| panic!("{failure}"))
 }
 
 /// Uses two threads, because the quorum's seeds take longer than all other tests together.
-fn run_fixed_seeds(topology: Topology) {
-    let seeds = SEEDS.filter(move |seed| Topology::of(*seed) == topology);
+fn run_seeds(seeds: &[u64], topology: Topology) {
+    let seeds = seeds.iter().copied().filter(move |seed| Topology::of(*seed) == topology);
     let half = move |first| Vec::from_iter(seeds.clone().skip(first).step_by(2).map(run));
     let reports = thread::scope(|scope| {
         let other = scope.spawn(|| half(1));
@@ -24,27 +29,31 @@ fn run_fixed_seeds(topology: Topology) {
 
 #[test]
 fn one_server_keeps_its_promises() {
-    run_fixed_seeds(Topology::Single);
+    run_seeds(QUICK_SEEDS, Topology::Single);
 }
 
 #[test]
 fn sentinel_keeps_its_promises() {
-    run_fixed_seeds(Topology::Sentinel);
+    run_seeds(QUICK_SEEDS, Topology::Sentinel);
 }
 
 #[test]
 fn the_quorum_keeps_its_promises() {
-    run_fixed_seeds(Topology::Quorum);
+    run_seeds(QUICK_SEEDS, Topology::Quorum);
+}
+
+#[test]
+#[ignore = "slow: make test-core"]
+fn each_topology_keeps_its_promises_with_more_seeds_slow() {
+    let seeds = Vec::from_iter((0..92).filter(|seed| !QUICK_SEEDS.contains(seed)));
+    for topology in [Topology::Single, Topology::Sentinel, Topology::Quorum] {
+        run_seeds(&seeds, topology);
+    }
 }
 
 #[test]
 fn a_dead_connection_is_replaced_in_time_if_a_later_request_times_out_first() {
     run(59_061_600_008_816);
-}
-
-#[test]
-fn a_confirmation_does_not_count_for_later_releases() {
-    run(240);
 }
 
 #[test]
