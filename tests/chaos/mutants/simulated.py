@@ -40,6 +40,8 @@ MUTANTS = [
            "load(Ordering::Relaxed) > 1", "load(Ordering::Relaxed) > 0"),
     ("simulated: `replicas=auto` never waits", REDIS + "transport/replication.rs",
            "if grant.acknowledged == 0 {", "if true {"),
+    ("simulated: a grant counts after one `WAIT`, acknowledged or not", REDIS + "transport/replication.rs",
+           "if offsets.acknowledged >= grant.written {", "if true {"),
     ("simulated: a quorum waits a quarter of its time after a restart", SERVICE,
            "start + wait_ms * 1000", "start + wait_ms * 250"),
     ("simulated: a server votes after a restart from a snapshot", SERVICE,
