@@ -50,10 +50,22 @@ return lines
 #[test]
 #[ignore = "needs a server: make test-core"]
 fn each_script_replies_and_writes_as_on_a_real_server() {
+    // These short histories have each topology, limits, several names and a server out of memory.
+    compare_scripts([2000, 2002, 2007, 2008]);
+}
+
+#[test]
+#[ignore = "slow: make test-core"]
+fn each_script_of_more_seeds_replies_and_writes_as_on_a_real_server_slow() {
+    compare_scripts(2000..2016);
+}
+
+fn compare_scripts(seeds: impl IntoIterator<Item = u64>) {
     let server = RedisServer::start();
     let mut real = TcpStream::connect(server.host()).unwrap();
     let (mut compared, mut rejected) = (0, 0);
-    let recording = (2000..2016).flat_map(|seed| simulate(seed, Mode::Record).unwrap().recording);
+    let recording =
+        seeds.into_iter().flat_map(|seed| simulate(seed, Mode::Record).unwrap().recording);
     for (mut redis, request) in recording {
         let source = match request[0].as_str() {
             "EVAL" => request[1].clone(),

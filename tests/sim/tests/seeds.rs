@@ -63,9 +63,20 @@ fn a_snapshot_may_bring_back_a_grant_with_an_earlier_token() {
 
 #[test]
 fn a_seed_repeats_its_history_on_any_thread_and_in_any_order() {
-    let fingerprint = |seed| run(seed).fingerprint;
-    let backwards = thread::spawn(move || Vec::from_iter((1000..1008).rev().map(fingerprint)));
-    let mut forwards = Vec::from_iter((1000..1008).map(fingerprint));
+    // Each topology has one short history here.
+    assert_repeats(&[1003, 1004, 1006]);
+}
+
+#[test]
+#[ignore = "slow: make test-core"]
+fn more_seeds_repeat_their_histories_slow() {
+    assert_repeats(&[1000, 1001, 1002, 1003, 1004, 1005, 1006, 1007]);
+}
+
+fn assert_repeats(seeds: &'static [u64]) {
+    let fingerprint = |seed: &u64| run(*seed).fingerprint;
+    let backwards = thread::spawn(move || Vec::from_iter(seeds.iter().rev().map(fingerprint)));
+    let mut forwards = Vec::from_iter(seeds.iter().map(fingerprint));
     forwards.reverse();
     assert_eq!(forwards, backwards.join().unwrap());
     assert_ne!(forwards[0], forwards[1]);
