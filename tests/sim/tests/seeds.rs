@@ -78,6 +78,6 @@ fn assert_repeats(seeds: &'static [u64]) {
     let backwards = thread::spawn(move || Vec::from_iter(seeds.iter().rev().map(fingerprint)));
     let mut forwards = Vec::from_iter(seeds.iter().map(fingerprint));
     forwards.reverse();
-    assert_eq!(forwards, backwards.join().unwrap());
+    assert_eq!(forwards, backwards.join().expect("a seed has failed"));
     assert_ne!(forwards[0], forwards[1]);
 }
