@@ -75,6 +75,11 @@ def test_g2_a_busy_thread_loses_its_lease_and_finds_out_at_once(
     assert (held, aborted) == (False, True) and release.startswith("LOST")
 
 
+def test_g2_the_signal_names_the_cause_of_a_loss(host: Worker, redis_url: str, name: str) -> None:
+    reason, check = host("broken", redis_url, name)
+    assert "the server no longer has it" in reason and check == f"LOST: {reason}"
+
+
 def test_g7_a_blocking_call_is_rejected_and_leaves_no_lock(
     host: Worker, redis_url: str, name: str
 ) -> None:

@@ -112,7 +112,7 @@ class Instance {
     this.#sockets.clear()
     for (const [id, isAwaited] of this.#calls) {
       // The other calls wait for the loss of a lease.
-      this.#end(isAwaited ? { id, error: this.failure } : { id, value: true })
+      this.#end({ id, error: isAwaited ? this.failure : { code: 'LOST', message } })
     }
     clearTimeout(this.#timer)
   }

@@ -62,6 +62,15 @@ export const SCENARIOS = {
       return [lease.held, lease.signal.aborted, await failure(() => lease.release())]
     }),
 
+  broken: (url, name) =>
+    withClient(url, async (client) => {
+      const lease = await client.lock(name, { ttl: 6000 }).acquire()
+      const { signal } = lease
+      await client.forceRelease(name)
+      await failure(() => sleep(60_000, undefined, { signal }))
+      return [signal.reason.message, await failure(() => lease.check())]
+    }),
+
   /** Two loops of calls that end at once must let the holder's timer fire. */
   polling: () =>
     withClient('memory:polling', async (client) => {
