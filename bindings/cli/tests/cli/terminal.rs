@@ -279,7 +279,9 @@ fn a_loss_stops_the_descendants_of_the_command_and_nothing_else_slow() {
     run.line();
     let grandchild = run.line().parse().unwrap();
     fixture.run(&["break", "--yes", &name]).assert_silent(0);
-    assert!(run.line().contains("is lost; stopping the command"));
+    let report = run.line();
+    assert!(report.contains("is lost because the server no longer has it"), "{report}");
+    assert!(report.contains("; stopping the command"), "{report}");
     assert_eq!(run.line(), "code 75");
     assert_eq!(run.line(), "alive");
     // Check this before the terminal closes, because that would end the process too.
