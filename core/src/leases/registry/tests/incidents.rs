@@ -174,7 +174,7 @@ fn each_failed_renewal_counts_and_only_the_first_of_an_outage_warns() {
 }
 
 #[test]
-fn a_slow_failure_counts_unless_the_lease_was_renewed_meanwhile() {
+fn a_late_failure_counts_unless_the_lease_was_renewed_meanwhile() {
     for (is_renewed, count) in [(false, 1), (true, 0)] {
         let mut fixture = Fixture::new(LockOptions::new());
         let first = one_renewal(&mut fixture.entries, at(10_000));
