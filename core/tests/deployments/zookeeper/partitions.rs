@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use fencelock::{Client, Lease};
 use fencelock_testkit::zookeeper::ZooKeeperEnsemble;
 
-use crate::common::{expect_soon, lock, ms, spawn_waiter};
+use crate::common::{expect_soon, lock, ms, spawn_waiter, wait_until};
 
 const TTL: Duration = ms(2_000);
 
@@ -106,6 +106,7 @@ async fn g2_a_lease_and_a_waiter_outlive_the_death_of_the_leader() {
     ensemble.members[leader].kill();
     let lease = expect_soon("another lease", lock(&client, "b", ttl).acquire()).await.unwrap();
     assert!(holder.is_held() && lease.token() > holder.token());
+    wait_until("the failed renewal", || async { client.stats()[0].renewal_failures > 0 }).await;
     holder.release().await.unwrap();
     expect_soon("the handover", waiting).await.unwrap().release().await.unwrap();
 }
