@@ -20,6 +20,8 @@ mod deployments {
     mod mongodb;
     #[cfg(all(feature = "mongodb", feature = "redis", feature = "zookeeper"))]
     mod outages;
+    #[cfg(all(feature = "mongodb", feature = "redis", feature = "zookeeper"))]
+    mod overload;
     #[cfg(feature = "redis")]
     mod redis;
     #[cfg(all(feature = "mongodb", feature = "redis", feature = "zookeeper"))]

@@ -298,6 +298,11 @@ impl QueueEntry {
         self.queues = None;
     }
 
+    /// Returns the last instant at which the backend had a call for this name in its queue.
+    pub(super) fn last_queued(&self) -> Option<Instant> {
+        self.read(|queue| queue.last_queued)?
+    }
+
     /// Returns the number of local waiters ahead of this call.
     pub(super) fn waiters_ahead(&self) -> usize {
         self.read(|queue| queue.waiters_before(self.number)).unwrap_or(0)

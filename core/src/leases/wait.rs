@@ -137,6 +137,9 @@ impl<'a> Acquire<'a> {
                     }
                 }
                 Ok(NextStep::Busy) => return Ok(None),
+                Err(error) if error.kind() == ErrorKind::Timeout && self.wait.is_try() => {
+                    return Ok(None);
+                }
                 // The boxes keep the future of a local waiter small.
                 Err(error) => return Err(Box::pin(self.explain_local_failure(error)).await),
             }
@@ -184,9 +187,13 @@ impl<'a> Acquire<'a> {
             self.client.check_usable()?;
             let now = Instant::now();
             let (contact, latest) = self.slot.as_ref().unwrap_or(&self.entry).heartbeat(now);
-            let until = self.wait.check_local_wait(&contact, latest, now)?;
+            let mut until = self.wait.check_local_wait(&contact, latest, now)?;
             if let Some(step) = result {
                 return Ok(step);
+            }
+            // The heartbeat may just have found room for this call.
+            if step.is_empty() {
+                until = self.wait.check_wait_for_room(self.entry.last_queued(), now)?;
             }
             if self.slot.is_some() {
                 self.entry.report(&contact);

@@ -54,6 +54,8 @@ pub(crate) struct LocalQueue<T> {
     pub(crate) turn: Option<Turn>,
     /// The backend's health, as the sent calls have seen it.
     pub(crate) contact: Contact,
+    /// The last instant at which a sent call was known to be in the backend's queue.
+    pub(crate) last_queued: Option<Instant>,
     /// A moving average of the time for which a waiter stays on the backend.
     stay: Duration,
     /// The last two instants, at least [`SILENCE`] apart, at which this process was running.
@@ -139,6 +141,7 @@ impl<T> LocalQueue<T> {
             tries: BTreeMap::new(),
             turn: None,
             contact: Contact::default(),
+            last_queued: None,
             stay: Duration::ZERO,
             awake_at: [now; 2],
         }
@@ -262,6 +265,9 @@ impl<T> LocalQueue<T> {
     pub(crate) fn advance(&mut self, now: Instant) -> ReadyCalls<T> {
         if now >= self.awake_at[1].plus(SILENCE) {
             self.awake_at = [self.awake_at[1], now];
+        }
+        if self.sent.iter().any(|sent| sent.stage == Stage::Queued) {
+            self.last_queued = self.last_queued.max(Some(now));
         }
         let mut ready = Vec::new();
         while let Some((call, step)) =

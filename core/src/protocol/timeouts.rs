@@ -7,21 +7,27 @@
 //!   of zero.
 //! - **A wait in the client is no outage.** Each reply to a call ahead starts that request timeout
 //!   again.
+//! - **A wait for room has a limit**, or the backlog of a slow server would only grow. The limit is
+//!   the caller's timeout, or [`MAX_TRY_WAIT`] for a try, but at least one request timeout.
 //! - A client that has never connected gives up after its connect timeout.
 
 use std::time::Duration;
 
+use crate::diagnostics::describe::HumanDuration;
 use crate::error::Error;
 use crate::protocol::contact::Contact;
 use crate::protocol::instant::Instant;
 use crate::protocol::timing::RETRY_TIME;
 use crate::protocol::waiter::WaitConfig;
 
+/// The time for which a try waits for room. A healthy server needs seconds for thousands of tries.
+const MAX_TRY_WAIT: Duration = Duration::from_secs(30);
+
 /// The state of one acquire's timeouts.
 pub(crate) struct Timeouts {
     pub(super) config: WaitConfig,
     pub(super) started: Instant,
-    /// The last reply that this call knows of. Only messages use it.
+    /// The last reply that this call knows of.
     pub(super) last_reply: Option<Instant>,
     /// The start of the wait for a first reply. `None` once the lock is known to be busy.
     unanswered_since: Option<Instant>,
@@ -29,6 +35,8 @@ pub(crate) struct Timeouts {
     /// returned an error since.
     pub(super) was_busy_locally: bool,
     outage: Option<Outage>,
+    /// The longest stall with its grace. On a saturated machine, a sum would remove the limit.
+    longest_stall: Duration,
 }
 
 /// The failed requests since the last reply.
@@ -50,6 +58,7 @@ impl Timeouts {
             unanswered_since: Some(now),
             was_busy_locally: false,
             outage: None,
+            longest_stall: Duration::ZERO,
         }
     }
 
@@ -93,6 +102,7 @@ impl Timeouts {
     /// Gives the backend the time back for which this process was stalled. The stall may have begun
     /// before the first attempt was sent, so that attempt gets at least `grace` from now.
     pub(super) fn record_stall(&mut self, stall: Duration, grace: Duration, now: Instant) {
+        self.longest_stall = self.longest_stall.max(stall + grace);
         if let Some(outage) = &mut self.outage {
             outage.start = outage.start.plus(stall);
         }
@@ -145,6 +155,35 @@ impl Timeouts {
             }
             _ => self.no_reply_error(now).for_lock(name),
         })
+    }
+
+    /// Returns the end of a local call's wait for room. Until a call ahead gets a reply, the server
+    /// counts as silent, and only [`end`](Self::end) applies.
+    pub(super) fn room_deadline(&self, is_try: bool) -> Instant {
+        let timeout = if is_try { Some(MAX_TRY_WAIT) } else { self.config.timeout };
+        let Some(timeout) = timeout.filter(|_| self.last_reply > Some(self.started)) else {
+            return Instant::NEVER;
+        };
+        self.started.plus(timeout.max(self.config.request_timeout) + self.longest_stall)
+    }
+
+    /// Returns the error of a call that has reached its [`room_deadline`](Self::room_deadline).
+    pub(super) fn no_room_error(&mut self, last_queued: Option<Instant>, now: Instant) -> Error {
+        let WaitConfig { name, server, timeout, .. } = &self.config;
+        let waited = self.started.until(now);
+        match self.outage.take() {
+            Some(outage) => outage.last_error.gave_up_after(waited).for_lock(name),
+            // The last reply doesn't show that a semaphore is full, because it may be a grant.
+            None if last_queued >= Some(self.started) => {
+                Error::timeout(name, timeout.unwrap_or_default())
+            }
+            None => Error::unavailable(format!(
+                "no request was sent to {server} within {}, because this client has more calls \
+                 than the server answers; make fewer calls, or give a burst a longer timeout",
+                HumanDuration(waited)
+            ))
+            .for_lock(name),
+        }
     }
 
     /// Describes the whole wait, because the timeout of one attempt means nothing to the caller.

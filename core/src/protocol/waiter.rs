@@ -252,6 +252,24 @@ impl WaitMachine {
         Ok(self.owner.wake_at)
     }
 
+    /// Limits the wait of a local waiter that has no next step yet. Call it right after
+    /// [`check_local_wait`](Self::check_local_wait), whose result it replaces.
+    ///
+    /// `last_queued` is the last instant at which the backend had one of this client's calls for the
+    /// name in its queue.
+    pub(crate) fn check_wait_for_room(
+        &mut self,
+        last_queued: Option<Instant>,
+        now: Instant,
+    ) -> Result<Instant> {
+        let deadline = self.timeouts.room_deadline(self.is_try());
+        if now >= deadline {
+            return Err(self.timeouts.no_room_error(last_queued, now));
+        }
+        self.owner.wake_at = self.owner.wake_at.min(deadline);
+        Ok(self.owner.wake_at)
+    }
+
     /// Processes an event and returns the next action.
     pub(crate) fn handle(&mut self, event: Event, now: Instant) -> Action {
         self.allow_for_stall(now);

@@ -243,7 +243,9 @@ async fn a_burst_of_short_calls_gets_all_free_names_slow(fixture: Fixture) {
     let client = fixture.client().await;
     let call = async |number: u64| {
         let lock = lock(&client, &format!("a{number}"), ms(30_000));
-        lock.acquire_timeout(ms(number % 2)).await.unwrap().release().await.unwrap();
+        // A try has 30 s to get room, but an acquire needs a timeout that covers the burst.
+        let timeout = ms(number % 2 * 30_000);
+        lock.acquire_timeout(timeout).await.unwrap().release().await.unwrap();
     };
     expect_soon("all calls", join_all((0..fixture.max_parallel_holders * 15).map(call))).await;
 }

@@ -25,7 +25,7 @@ fn delay_replies(proxy: &Proxy) {
     proxy.inject(Direction::Replies, Fault::Delay(REPLY_TIME));
 }
 
-fn mongodb_behind_proxy() -> (MongoReplicaSet, Proxy, String) {
+pub(super) fn mongodb_behind_proxy() -> (MongoReplicaSet, Proxy, String) {
     let set = block_in_place(|| MongoReplicaSet::start_stable(1));
     let proxy = Proxy::to(set.members[0].port());
     let url = format!("mongodb://{}/?directConnection=true", proxy.host());

@@ -272,6 +272,19 @@ fn a_local_call_only_counts_the_lock_as_busy_if_others_may_fill_it() {
 }
 
 #[test]
+fn a_queue_remembers_when_the_backend_last_had_one_of_its_calls_queued() {
+    let mut crowd = Crowd::new();
+    crowd.wait(100, 1_000);
+    crowd.heartbeat(99, 1);
+    assert_eq!(crowd.queue.last_queued, None);
+    crowd.reach(0, Stage::Queued);
+    crowd.heartbeat(99, 2);
+    crowd.reach(0, Stage::Leaving);
+    crowd.heartbeat(99, 3);
+    assert_eq!(crowd.queue.last_queued, Some(at(2)));
+}
+
+#[test]
 fn a_queue_counts_its_calls() {
     let mut crowd = Crowd::with_full_window();
     assert!(!crowd.queue.is_empty());

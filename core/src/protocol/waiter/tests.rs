@@ -5,6 +5,7 @@ use crate::error::ErrorKind;
 use crate::protocol::timing::Validity;
 
 mod edge_cases;
+mod room;
 
 const TTL: Duration = ms(30_000);
 /// A wait that never ends fails its test after this many events.
@@ -429,17 +430,4 @@ fn an_old_reply_does_not_hide_a_frozen_backend_from_a_local_waiter() {
         let end = wait.check_local_wait(&contact, Instant::NEVER, at(start)).unwrap();
         assert_eq!(wait.check_local_wait(&contact, end, end).unwrap_err().kind(), expected);
     }
-}
-
-#[test]
-fn a_try_waits_locally_for_as_long_as_the_calls_ahead_get_replies() {
-    let mut wait = WaitMachine::new(config(Some(ms(0))), AcquireMode::Try, at(0));
-    for now in (0..=60_000).step_by(1_500) {
-        let contact = Contact::replied(at(now), false);
-        let next = wait.check_local_wait(&contact, Instant::NEVER, at(now));
-        assert_eq!(next.unwrap(), at(now + 2_000));
-    }
-    let action = wait.handle(Event::Started { jitter: 0.0 }, at(60_000));
-    assert_waits(action, Some(AcquireMode::Try), 62_000);
-    assert_fails(wait.handle(Event::Timer, at(62_000)), ErrorKind::Unavailable);
 }

@@ -1,0 +1,134 @@
+//! A client has more calls than its server answers. All clients have the default options.
+
+use std::time::{Duration, Instant};
+
+use fencelock::{Client, ErrorKind, Lock, LockOptions};
+use fencelock_testkit::proxy::{Direction, Fault, Proxy};
+use fencelock_testkit::redis::RedisServer;
+use fencelock_testkit::zookeeper::ZooKeeperServer;
+use futures_util::future::try_join_all;
+use tokio::task::block_in_place;
+use tokio::time::sleep;
+
+use super::slow::mongodb_behind_proxy;
+use crate::common::{expect_soon, fair_lock, ms, spawn_waiter, wait_until};
+
+/// Starts an acquire of each lock at once, and returns their errors with the longest time of one.
+async fn burst(
+    locks: impl Iterator<Item = (Lock, Duration)>,
+    timeout: Duration,
+) -> (Vec<fencelock::Error>, Duration) {
+    let call = |lock: Lock, work| async move {
+        let start = Instant::now();
+        let result = lock.acquire_timeout(timeout).await;
+        let waited = start.elapsed();
+        let Ok(lease) = result else { return (result.err(), waited) };
+        sleep(work).await;
+        lease.release().await.unwrap();
+        (None, waited)
+    };
+    let calls = try_join_all(locks.map(|(lock, work)| tokio::spawn(call(lock, work))));
+    let (errors, waits): (Vec<_>, Vec<_>) =
+        expect_soon("the burst", calls).await.unwrap().into_iter().unzip();
+    (errors.into_iter().flatten().collect(), waits.into_iter().max().unwrap())
+}
+
+/// The kinds of free lock whose calls wait for room.
+#[derive(Clone, Copy, Debug)]
+enum Shape {
+    Names,
+    Readers,
+    Permits,
+}
+
+async fn check_overload(url: &str, proxy: &Proxy, request_timeout: Duration, shapes: &[Shape]) {
+    // From 1,000 waiters on, the permits would count as busy.
+    const CALLS: usize = 990;
+    let client = Client::connect(url).await.unwrap();
+    let bystander = client.lock("bystander").unwrap().acquire().await.unwrap();
+    for shape in shapes {
+        let lock = |number| match shape {
+            Shape::Names => client.lock(&format!("order/{number}")),
+            Shape::Readers => client.lock_with("config", LockOptions::new().shared()),
+            Shape::Permits => client.lock_with("api", LockOptions::new().limit(1_000)),
+        };
+        let locks = |count| (0..count).map(|number| (lock(number).unwrap(), Duration::ZERO));
+        let check_that_calls_work = async || {
+            let (errors, _) = burst(locks(100), ms(30_000)).await;
+            assert!(errors.is_empty(), "{shape:?}: {errors:?}");
+        };
+        // This also loads the scripts, and fills the driver's pool.
+        check_that_calls_work().await;
+
+        proxy.inject(Direction::Replies, Fault::Delay(request_timeout / 10));
+        let (errors, longest) = burst(locks(CALLS), ms(1_000)).await;
+        assert!((1..CALLS).contains(&errors.len()), "{shape:?}: {} errors", errors.len());
+        assert!(longest < request_timeout * 2 + ms(1_000), "{shape:?}: {longest:?}");
+        for error in errors {
+            let text = error.to_string();
+            assert_eq!(error.kind(), ErrorKind::Unavailable, "{text}");
+            assert!(text.contains(&proxy.host()) && text.contains("more calls than"), "{text}");
+        }
+
+        proxy.heal();
+        assert_eq!(client.list().await.unwrap().len(), 1, "{shape:?} left something behind");
+        check_that_calls_work().await;
+    }
+    bystander.release().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_timeout_limits_the_wait_for_a_slow_redis() {
+    let server = RedisServer::start();
+    let proxy = Proxy::to(server.port());
+    check_overload(&proxy.redis_url(), &proxy, ms(2_000), &[Shape::Readers, Shape::Permits]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_timeout_limits_the_wait_for_a_slow_mongodb() {
+    let (_set, proxy, url) = mongodb_behind_proxy();
+    check_overload(&url, &proxy, ms(10_000), &[Shape::Names, Shape::Readers, Shape::Permits]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_timeout_limits_the_wait_for_a_slow_zookeeper() {
+    let server = block_in_place(ZooKeeperServer::start);
+    let proxy = Proxy::to(server.port());
+    let url = format!("zookeeper://{}/", proxy.host());
+    check_overload(&url, &proxy, ms(2_000), &[Shape::Names, Shape::Readers, Shape::Permits]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_try_gives_up_after_30_seconds_and_still_reports_a_busy_lock() {
+    let server = block_in_place(ZooKeeperServer::start);
+    let proxy = Proxy::to(server.port());
+    let client = Client::connect(&format!("zookeeper://{}/", proxy.host())).await.unwrap();
+    let busy = fair_lock(&client, "busy");
+    let _holder = busy.acquire().await.unwrap();
+    let _waiter = spawn_waiter(&client, &busy).await;
+    proxy.inject(Direction::Replies, Fault::Delay(ms(300)));
+
+    let locks = (0..4_000).map(|n| (client.lock(&format!("order/{n}")).unwrap(), Duration::ZERO));
+    let behind_the_burst = async {
+        wait_until("a backlog", || async { client.stats().iter().any(|it| it.waiting > 3_800) })
+            .await;
+        busy.try_acquire().await
+    };
+    let ((errors, longest), tried) = tokio::join!(burst(locks, Duration::ZERO), behind_the_burst);
+    assert!((ms(30_000)..ms(33_000)).contains(&longest), "{longest:?}");
+    assert!(errors.iter().all(|error| error.to_string().contains("more calls than")), "{errors:?}");
+    assert!(!errors.is_empty() && tried.unwrap().is_none());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_full_semaphore_on_a_healthy_redis_only_gives_leases_and_timeouts() {
+    let server = RedisServer::start();
+    let client = Client::connect(&server.url()).await.unwrap();
+    let lock = client.lock_with("api", LockOptions::new().limit(1_000)).unwrap();
+    for _ in 0..3 {
+        let callers = (0..1_500).map(|number| (lock.clone(), ms(number * 1_237 % 5_000)));
+        let (errors, _) = burst(callers, ms(2_000)).await;
+        assert!(!errors.is_empty(), "the semaphore was never full");
+        assert!(errors.iter().all(|error| error.kind() == ErrorKind::Timeout), "{errors:?}");
+    }
+}
