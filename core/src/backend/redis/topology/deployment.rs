@@ -96,10 +96,10 @@ impl Deployment {
             ));
         }
         let skips_certificate_check = target.skips_certificate_check();
-        if !tls && target.options().any(|(name, _)| name.to_ascii_lowercase().starts_with("ssl_")) {
+        if !tls && target.options().any(|(name, _)| is_tls_option(&name.to_ascii_lowercase())) {
             return Err(Error::invalid(
-                "an ssl_… option is given, but the URL doesn't enable TLS; use the rediss \
-                 scheme, or remove the option",
+                "skip_verify, verifyPeer or an ssl_… option is given, but the URL doesn't enable \
+                 TLS; use the rediss scheme, or remove the option",
             ));
         }
         let rest = target.without_scheme();
@@ -165,6 +165,11 @@ pub(crate) fn sentinel_settings(user: &Credentials) -> Result<RedisConnectionInf
             return Err(Error::invalid("sentinel_user is given without sentinel_password"));
         }
     })
+}
+
+/// Returns true for the TLS options of redis-py, go-redis and Lettuce, in lower case.
+fn is_tls_option(name: &str) -> bool {
+    name.starts_with("ssl_") || matches!(name, "skip_verify" | "verifypeer")
 }
 
 fn invalid_url_error(reason: &str) -> Error {
@@ -400,6 +405,7 @@ mod tests {
             ("rediss://h", false),
             ("rediss://h?ssl_cert_reqs=CERT_REQUIRED", false),
             ("rediss://h?ssl_cert_reqs=optional", false),
+            ("rediss://h?skip_verify=false&verifyPeer=FULL", false),
             ("rediss://h?ssl_check_hostname=False&ssl_cert_reqs=none", true),
             ("rediss-cluster://a,b?ssl_cert_reqs=CERT_NONE", true),
             ("rediss-sentinel://a,b/m?ssl_cert_reqs=None", true),
