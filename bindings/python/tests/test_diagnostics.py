@@ -11,7 +11,7 @@ from opentelemetry import trace
 from opentelemetry.sdk.metrics import MeterProvider
 from opentelemetry.sdk.metrics.export import InMemoryMetricReader
 from opentelemetry.sdk.trace import TracerProvider
-from prometheus_client import CollectorRegistry, generate_latest
+from prometheus_client import CollectorRegistry, Gauge, generate_latest
 from prometheus_client.parser import text_string_to_metric_families
 
 import fencelock
@@ -50,6 +50,27 @@ def test_a_prometheus_registry_adds_up_its_clients_also_closed_ones(auto_describ
         for series in 'count{group="orders"}', 'bucket{group="orders",le="+Inf"}':
             assert float(read[f"fencelock_use_time_seconds_{series}"]) == starts
         assert float(read['fencelock_use_time_seconds_count{group="own1"}']) == 1
+
+
+@pytest.mark.parametrize("auto_describe", [True, False])
+def test_an_emptied_registry_starts_a_new_sum(auto_describe: bool) -> None:
+    registry = CollectorRegistry(auto_describe)
+    uses = "fencelock_use_time_seconds_count", {"group": "orders"}
+    for _ in range(2):
+        for clients in 1, 2:
+            with fencelock.connect("memory:") as client, client.lock("orders/42"):
+                fencelock.prometheus.register(client, registry)
+            assert registry.get_sample_value(*uses) == clients
+        # prometheus-client has no public list of collectors, so test suites use this one.
+        for collector in list(registry._collector_to_names):
+            registry.unregister(collector)
+
+
+def test_another_metric_with_one_of_the_names_is_an_error() -> None:
+    registry = CollectorRegistry()
+    Gauge("fencelock_leases", "The application's own", registry=registry)
+    with fencelock.connect("memory:") as client, pytest.raises(ValueError, match="Duplicate"):
+        fencelock.prometheus.register(client, registry)
 
 
 def test_a_client_can_register_during_a_scrape(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -36,6 +36,7 @@ def register(client: Client, registry: CollectorRegistry = REGISTRY) -> Callable
     """Adds the stats of ``client`` to ``registry``, by group of locks, unless they are there.
 
     A registry shows the sum of its clients. A closed client stays in that sum, so no total falls.
+    If you unregister the collector, as tests do, the next call starts a new sum.
 
     In prometheus-client's multiprocess mode, a thread also copies them to that library's files,
     once a second and at exit. Returns a function that copies them at once, for workers that run no
@@ -46,9 +47,14 @@ def register(client: Client, registry: CollectorRegistry = REGISTRY) -> Callable
     ``@postfork``. A call before uWSGI's fork logs a warning, and adds nothing to the copies.
     """
     with _registering:
-        if registry not in _collectors:
+        # Only the registry knows if it still has the earlier collector, and it only says so by
+        # rejecting a second one.
+        try:
             registry.register(collector := _StatsCollector())
             _collectors[registry] = collector
+        except ValueError:
+            if registry not in _collectors:
+                raise
         _collectors[registry].add(client)
     if "PROMETHEUS_MULTIPROC_DIR" in os.environ or "prometheus_multiproc_dir" in os.environ:
         if _is_before_uwsgi_fork():
@@ -155,6 +161,10 @@ class _StatsCollector(Collector):
     def add(self, client: Client) -> None:
         if client not in self._clients:
             self._clients += (client,)  # a new tuple, because a scrape may be reading the old one
+
+    def describe(self) -> Iterator[Metric]:
+        """Returns the metrics without samples, so that every registry detects a duplicate."""
+        return _StatsCollector().collect()
 
     def collect(self) -> Iterator[Metric]:
         group, outcome, reason = ["group"], ["group", "outcome"], ["group", "reason"]
