@@ -714,13 +714,15 @@ void fencelock_lock_free(fencelock_lock *lock);
  * @param lock The lock.
  * @param timeout_ms Milliseconds, up to 10 years; -1 to wait forever, or FENCELOCK_DEFAULT_TIMEOUT
  * for the lock's own. 0 makes one attempt, which neither queues nor overtakes a waiter. The call
- * returns within 50 ms of the timeout, except that the first attempt waits up to the request
- * timeout for its reply.
+ * returns within 50 ms of the timeout, except that in a burst, or with a slow or unreachable
+ * server, each name can take the longer of the timeout (30 s for 0) and the request timeout, plus
+ * one request timeout.
  * @param[out] lease The lease, to be freed with fencelock_lease_free(), which also releases it;
  * NULL on failure.
  * @param[out] err See fencelock_error.
  * @return FENCELOCK_OK if the lock is held. FENCELOCK_TIMEOUT if it was not acquired in time.
- * FENCELOCK_UNAVAILABLE if an outage lasts until the timeout, or for 30 s without one.
+ * FENCELOCK_UNAVAILABLE if an outage lasts until the timeout, or for 30 s without one, or if the
+ * client has more calls than the server answers in time.
  * FENCELOCK_AUTH_FAILED, FENCELOCK_CONFLICT or FENCELOCK_UNSUPPORTED if the backend rejects the
  * request. FENCELOCK_CLOSED, FENCELOCK_FORKED, FENCELOCK_INVALID_ARGUMENT.
  */
@@ -730,8 +732,8 @@ fencelock_code fencelock_acquire(fencelock_lock *lock,
                                  fencelock_error **err);
 
 /**
- * Acquires the lock if it is free and has no waiters. It never queues, and waits up to the request
- * timeout for the server's reply.
+ * Acquires the lock if it is free and has no waiters. It never queues, and takes as long as
+ * fencelock_acquire() with a timeout of 0.
  *
  * @param lock The lock.
  * @param[out] lease As in fencelock_acquire(); NULL on failure.

@@ -76,6 +76,8 @@ impl Lock {
     /// - `Timeout` if the lock has a timeout, as in [`acquire_timeout`](Lock::acquire_timeout).
     /// - `Unavailable` if an outage lasts until the timeout, or for 30 s without one. A lazy client
     ///   that has never connected gives up after its connect timeout.
+    /// - `Unavailable` if the timeout expires because this client has more calls than the server
+    ///   answers.
     /// - `AuthFailed`, `Conflict` or `Unsupported` if the backend reports such an error.
     /// - `Closed` or `Forked` if you can no longer use this client.
     pub async fn acquire(&self) -> Result<Lease> {
@@ -87,9 +89,9 @@ impl Lock {
     /// A zero timeout makes a single attempt, which succeeds if the lock is free and has no
     /// waiters.
     ///
-    /// The first attempt always waits up to the request timeout for its reply, so a short `timeout`
-    /// never fails on a free lock. Apart from that, the call takes at most `timeout` + 50 ms.
-    /// Cancel-safe like [`acquire`](Lock::acquire).
+    /// The call returns within 50 ms of `timeout`, except that in a burst, or with a slow or
+    /// unreachable server, each name can take the longer of `timeout` (30 s for zero) and the
+    /// request timeout, plus one request timeout. Cancel-safe like [`acquire`](Lock::acquire).
     ///
     /// # Errors
     ///
@@ -135,12 +137,14 @@ impl Lock {
     /// Acquires the lock if it is free and has no waiters, without ever joining the queue.
     ///
     /// The call waits up to the request timeout for the server's reply, and retries within that
-    /// time if the connection breaks. Cancel-safe like [`acquire`](Lock::acquire).
+    /// time if the connection breaks. In a burst, it first waits behind this client's other calls,
+    /// for up to 30 s or the request timeout, whichever is longer. Cancel-safe like
+    /// [`acquire`](Lock::acquire).
     ///
     /// # Errors
     ///
-    /// Returns `Unavailable` if the request got no reply. The other errors are those of
-    /// [`acquire`](Lock::acquire).
+    /// Returns `Unavailable` if the request got no reply, or couldn't be sent in time. The other
+    /// errors are those of [`acquire`](Lock::acquire).
     pub async fn try_acquire(&self) -> Result<Option<Lease>> {
         self.acquire_in_mode(AcquireMode::Try, None, pending()).await
     }

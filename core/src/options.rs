@@ -265,7 +265,7 @@ pub enum CallTimeout {
     NotGiven,
     /// The call waits forever, even if the lock has a timeout.
     Forever,
-    /// The call waits at most this long.
+    /// The call has this timeout.
     After(Duration),
 }
 

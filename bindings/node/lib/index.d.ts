@@ -287,7 +287,8 @@ export class Lock {
   /**
    * Waits for the lock, and keeps the process alive meanwhile.
    *
-   * Even with a shorter timeout, the first attempt waits up to the request timeout for its reply.
+   * In a burst, or with a slow or unreachable server, each name can take the longer of the timeout
+   * (30 s for 0) and the request timeout, plus one request timeout, and may get UnavailableError.
    * In an outage, the call retries until its timeout, or for 30 s without one.
    *
    * Rejects with LockTimeoutError, UnavailableError, AuthFailedError, ConflictError,

@@ -101,12 +101,14 @@ class Lock(Transactional):
 
         ``timeout`` is in seconds or a timedelta, and defaults to the lock's own. 0 makes one
         attempt and None waits forever, as does -1 if you also pass ``blocking``, like in
-        ``threading``. The call returns within ``timeout`` + 50 ms, except that the first attempt
-        waits up to the request timeout for its reply.
+        ``threading``. The call returns within 50 ms of ``timeout``, except that in a burst, or with
+        a slow or unreachable server, each name can take the longer of ``timeout`` (30 s for 0) and
+        the request timeout, plus one request timeout.
 
         Raises LockTimeout where ``threading`` would return False after a wait, and Unavailable if
-        an outage lasts until the timeout, or for 30 s without one. It can also raise AuthFailed,
-        Conflict, Unsupported, Closed or InvalidArgument. A failed acquire leaves nothing behind.
+        an outage lasts until the timeout, or for 30 s without one, or if the client has more calls
+        than the server answers in time. It can also raise AuthFailed, Conflict, Unsupported, Closed
+        or InvalidArgument. A failed acquire leaves nothing behind.
 
         Without a timeout, it raises InvalidArgument instead of waiting forever for an enclosing
         block of the same thread and client. In a coroutine, use ``async with``, because this call

@@ -49,14 +49,16 @@ import javax.sql.DataSource;
  * <p>A fixed lock ({@link LockOptions#renew renew(false)}) ends after its ttl, and its thread can
  * then acquire it again, even without {@link #unlock}.
  *
- * <p>A wait ends within 50 ms of its timeout, except that the first attempt waits up to the request
- * timeout for its reply, so that a short timeout never fails on a free lock.
+ * <p>A wait ends within 50 ms of its timeout, except that in a burst, or with a slow or unreachable
+ * server, each name can take the longer of the timeout (30 s for a single attempt) and the request
+ * timeout, plus one request timeout.
  *
  * <p>All methods that acquire the lock can also throw these exceptions, and then leave nothing
  * behind: {@link UnavailableException} if an outage lasts until the timeout, or for 30 s without
- * one; {@link AuthFailedException}, {@link ConflictException} and {@link UnsupportedException} if
- * the backend rejects the request; {@link ClosedException} if the client is closed, unless the
- * thread already holds the lock.
+ * one, or if the client has more calls than the server answers in time; {@link
+ * AuthFailedException}, {@link ConflictException} and {@link UnsupportedException} if the backend
+ * rejects the request; {@link ClosedException} if the client is closed, unless the thread already
+ * holds the lock.
  */
 public final class NamedLock implements Lock, TransactionRunner {
     /** The core's longest wait. {@link Lock} allows longer waits, which are cut to this one. */

@@ -24,10 +24,13 @@ public class Lock internal constructor(
      * `withTimeout`, or use [withLock], which is always safe.
      *
      * @param timeout the longest wait; zero makes one attempt, which can succeed; null for the
-     *   lock's own timeout, which is forever by default
+     *   lock's own timeout, which is forever by default. In a burst, or with a slow or unreachable
+     *   server, each name can take the longer of the timeout (30 s for zero) and the request
+     *   timeout, plus one request timeout.
      * @throws LockTimeoutException if the timeout expires
      * @throws InvalidArgumentException if the timeout is negative or longer than 10 years
-     * @throws UnavailableException if an outage lasts until the timeout, or for 30 s without one
+     * @throws UnavailableException if an outage lasts until the timeout, or for 30 s without one,
+     *   or if the client has more calls than the server answers in time
      */
     public suspend fun acquire(timeout: Duration? = null): Lease =
         checkNotNull(awaitLease(translateErrors { lock.acquire(timeout?.seconds()) }))
