@@ -31,7 +31,6 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.boot.autoconfigure.AutoConfigurations;
-import org.springframework.boot.context.properties.source.InvalidConfigurationPropertyValueException;
 import org.springframework.boot.test.context.runner.ApplicationContextRunner;
 import org.springframework.context.ApplicationContext;
 import org.springframework.context.annotation.Bean;
@@ -127,7 +126,7 @@ class AutoConfigurationTest {
             while (cause.getCause() != null) {
                 cause = cause.getCause();
             }
-            assertInstanceOf(InvalidConfigurationPropertyValueException.class, cause);
+            assertInstanceOf(InvalidArgumentException.class, cause);
         });
     }
 

@@ -151,9 +151,12 @@ class OwnServerTest {
     }
 
     @Test
-    void theUriOfAReplicaSet() {
+    @ExtendWith(OutputCaptureExtension.class)
+    void theUriOfAReplicaSet(CapturedOutput output) {
         String url = Database.serverUrl("mongodb").replaceAll("&fl\\.[^&]*", "");
-        assertLocksInMongoDb(app("Mongo", MONGODB, "uri=" + url + "&maxLifeTimeMS=9000"));
+        App app = app("Mongo", MONGODB, "uri=" + url + "&maxLifeTimeMS=9000");
+        assertLocksInMongoDb(app.set("logging.level.dev.fencelock.spring=info"));
+        assertTrue(output.getAll().contains("(from Spring Boot's properties), in the collection fencelock.locks"));
     }
 
     @Test

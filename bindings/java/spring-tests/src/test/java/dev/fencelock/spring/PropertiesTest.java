@@ -164,6 +164,15 @@ class PropertiesTest {
 
     @Test
     @ExtendWith(OutputCaptureExtension.class)
+    void theReportOfAnUncertainServerBlamesNoValue(CapturedOutput output) {
+        String redis = App.BOOT == 2 ? "spring.redis." : "spring.data.redis.";
+        App app = onOwnRedis(new App()).with("Mongo").set(redis + "password=s3cret");
+        assertFailsWithoutPassword(app, output, "beans for both Redis and MongoDB", "Set fencelock.url");
+        assertThat(output.getAll()).doesNotContain("Invalid value");
+    }
+
+    @Test
+    @ExtendWith(OutputCaptureExtension.class)
     void anEmptyUrlDoesNotShowTheUrlThatItOverrides(CapturedOutput output) throws IOException {
         App app = withFile("application.properties", "fencelock.url=redis://:s3cret@a");
         assertFailsWithoutPassword(app.set("fencelock.url="), output, "is empty");
@@ -222,6 +231,21 @@ class PropertiesTest {
                 .start()
                 .close();
         assertThat(output.getAll()).contains("keeps its locks in").doesNotContain("exclude no other process");
+    }
+
+    @ParameterizedTest
+    @ExtendWith(OutputCaptureExtension.class)
+    @CsvSource({
+        "mongodb://u:s3cret@a.invalid/shop, '', fencelock.locks",
+        "mongodb://a.invalid/shop?fl.collection=shop.leases&w=1, '', shop.leases",
+        "mongodb://a.invalid/?w=1&fl.collection=shop.leases, live.locks, live.locks"
+    })
+    void theLogNamesTheCollectionOfTheLocks(String url, String property, String collection, CapturedOutput output) {
+        App app = new App().set("fencelock.url=" + url, "fencelock.collection=" + property);
+        app.set("logging.level.dev.fencelock.spring=info").start().close();
+        assertThat(output.getAll())
+                .contains(
+                        "keeps its locks in mongodb://a.invalid (from fencelock.url), in the collection " + collection);
     }
 
     @Test

@@ -10,7 +10,6 @@ import org.apache.commons.logging.LogFactory;
 import org.springframework.beans.factory.BeanFactoryUtils;
 import org.springframework.beans.factory.annotation.AnnotatedBeanDefinition;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
-import org.springframework.boot.context.properties.source.InvalidConfigurationPropertyValueException;
 import org.springframework.context.ApplicationContext;
 import org.springframework.core.type.MethodMetadata;
 import org.springframework.util.ClassUtils;
@@ -53,22 +52,8 @@ final class ClientFactory {
                 // A URL wouldn't fix these properties.
                 throw error;
             }
-            throw new MissingUrlException(
+            throw new InvalidArgumentException(
                     "fencelock can't take its server from Spring Boot's properties: " + error.getMessage() + SET_URL);
-        }
-    }
-
-    /** Spring Boot's own message would begin with the invalid value {@code null}, which you never set. */
-    private static final class MissingUrlException extends InvalidConfigurationPropertyValueException {
-        private static final long serialVersionUID = 1L;
-
-        MissingUrlException(String reason) {
-            super("fencelock.url", null, reason);
-        }
-
-        @Override
-        public String getMessage() {
-            return getReason();
         }
     }
 
@@ -91,13 +76,17 @@ final class ClientFactory {
             options = options.replicas(properties.getReplicas());
         }
         String place = ServerUrl.withoutSecrets(url) + " (from " + origin + ")";
+        String collection = ServerUrl.collection(url);
         if (properties.getPrefix() != null) {
             options = options.prefix(properties.getPrefix());
             place += ", with fencelock.prefix=\"" + properties.getPrefix() + "\"";
         }
         if (StringUtils.hasText(properties.getCollection())) {
-            options = options.collection(properties.getCollection());
-            place += ", with fencelock.collection=" + properties.getCollection();
+            collection = properties.getCollection();
+            options = options.collection(collection);
+        }
+        if (ServerUrl.isMongoDb(url)) {
+            place += ", in the collection " + collection;
         }
         Fencelock client = Fencelock.connect(url, options.lazy(true));
         LogFactory.getLog(ClientFactory.class).info("fencelock keeps its locks in " + place);

@@ -10,6 +10,8 @@ import java.util.List;
 import java.util.Objects;
 import java.util.Set;
 import java.util.TreeSet;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
 import org.springframework.beans.BeanWrapper;
 import org.springframework.beans.PropertyAccessorFactory;
 import org.springframework.boot.context.properties.ConfigurationProperties;
@@ -191,16 +193,33 @@ final class ServerUrl {
         return url.replaceFirst("(?s)^([^/]*//[^:/?#]*:).*@", "$1@").replaceAll(PASSWORD_OPTION, "");
     }
 
-    /** Returns the URL without its credentials, and with only those options that say where the locks are. */
+    static boolean isMongoDb(String url) {
+        return StringUtils.startsWithIgnoreCase(url, "mongodb");
+    }
+
+    /** Returns the collection of a MongoDB URL's locks, which doesn't depend on the URL's database. */
+    static String collection(String url) {
+        Matcher option = Pattern.compile(".*[?&]fl\\.collection=([^&]*)").matcher(url);
+        return option.lookingAt() ? option.group(1) : "fencelock.locks";
+    }
+
+    /**
+     * Returns the URL without its credentials, and with only those options that say where the locks are. Of a MongoDB
+     * URL, only the hosts remain.
+     */
     static String withoutSecrets(String url) {
         String beforeOptions = url.split("\\?", 2)[0];
         if (url.lastIndexOf('@') > beforeOptions.length()) {
             // A password has an unescaped `?` or `@`, so no part after the scheme is safe to show.
             return url.substring(0, url.indexOf(':') + 1);
         }
+        String server = beforeOptions.replaceFirst("(?s)(:/*).*@", "$1");
+        if (isMongoDb(url)) {
+            return server.replaceFirst("(//[^/]*)/.*", "$1");
+        }
         List<String> shown = new ArrayList<>(
                 Arrays.asList(url.substring(beforeOptions.length()).split("[?&]")));
-        shown.removeIf(option -> !option.matches("fl\\.(prefix|collection|root)=.*"));
-        return withOptions(beforeOptions.replaceFirst("(?s)(:/*).*@", "$1"), shown);
+        shown.removeIf(option -> !option.matches("fl\\.(prefix|root)=.*"));
+        return withOptions(server, shown);
     }
 }

@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assumptions.assumeTrue;
 import com.mongodb.MongoClientSettings;
 import com.mongodb.client.MongoClient;
 import com.mongodb.client.MongoClients;
+import dev.fencelock.InvalidArgumentException;
 import java.util.Arrays;
 import java.util.HashMap;
 import java.util.Map;
@@ -18,7 +19,6 @@ import org.springframework.boot.SpringBootVersion;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.AutoConfigurations;
 import org.springframework.boot.context.annotation.ImportCandidates;
-import org.springframework.boot.context.properties.source.InvalidConfigurationPropertyValueException;
 import org.springframework.boot.test.context.runner.ApplicationContextRunner;
 import org.springframework.context.Lifecycle;
 import org.springframework.context.support.DefaultLifecycleProcessor;
@@ -64,7 +64,7 @@ class ServerSettingsTest {
 
     private static void assertRejected(String reason, ApplicationContextRunner app) {
         app.run(context -> assertThatThrownBy(() -> ClientFactory.connect(new FencelockProperties(), context))
-                .isInstanceOf(InvalidConfigurationPropertyValueException.class)
+                .isInstanceOf(InvalidArgumentException.class)
                 .hasMessageStartingWith("fencelock can't take its server from Spring Boot's properties: ")
                 .hasMessageContainingAll(reason, "Set fencelock.url"));
     }
