@@ -123,12 +123,28 @@ async fn a_try_gives_up_after_30_seconds_and_still_reports_a_busy_lock() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_semaphore_on_a_healthy_redis_only_gives_leases_and_timeouts() {
     let server = RedisServer::start();
-    let client = Client::connect(&server.url()).await.unwrap();
+    let proxy = Proxy::to(server.port());
+    let client = Client::connect(&proxy.redis_url()).await.unwrap();
     let lock = client.lock_with("api", LockOptions::new().limit(1_000)).unwrap();
-    for _ in 0..3 {
-        let callers = (0..1_500).map(|number| (lock.clone(), ms(number * 1_237 % 5_000)));
+    let check = async |callers: u64| {
+        let callers = (0..callers).map(|number| (lock.clone(), ms(number * 1_237 % 5_000)));
         let (errors, _) = burst(callers, ms(2_000)).await;
-        assert!(!errors.is_empty(), "the semaphore was never full");
-        assert!(errors.iter().all(|error| error.kind() == ErrorKind::Timeout), "{errors:?}");
+        let other = errors.iter().find(|error| error.kind() != ErrorKind::Timeout);
+        assert!(other.is_none(), "{other:?}");
+        errors.len()
+    };
+    assert!(check(1_500).await > 0, "the semaphore was never full");
+
+    // Fewer than 1,000 waiters only know from the replies that the lock is busy. With some latency,
+    // the last reply is often a grant.
+    proxy.inject(Direction::Replies, Fault::Delay(ms(5)));
+    for _ in 0..3 {
+        let are_granted =
+            || async { client.stats()[0].waiting == 0 && client.stats()[0].held > 500 };
+        let (_, timeouts) = tokio::join!(check(1_000), async {
+            wait_until("the first callers", are_granted).await;
+            check(900).await
+        });
+        assert!(timeouts > 0);
     }
 }
