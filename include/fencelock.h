@@ -356,7 +356,7 @@ fencelock_client_options *fencelock_client_options_new(void);
 void fencelock_client_options_free(fencelock_client_options *options);
 
 /**
- * Sets the timeout for the first connection, and for an acquire that never gets a reply.
+ * Sets the timeout for the first connection, also within a lazy client's acquire.
  *
  * @param connect_timeout_ms Milliseconds; default 5000, allowed 1 to 3600000.
  */

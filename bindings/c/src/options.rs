@@ -111,7 +111,7 @@ pub extern "C" fn fencelock_client_options_free(options: *mut fencelock_client_o
     free(options);
 }
 
-/// Sets the timeout for the first connection, and for an acquire that never gets a reply.
+/// Sets the timeout for the first connection, also within a lazy client's acquire.
 ///
 /// @param connect_timeout_ms Milliseconds; default 5000, allowed 1 to 3600000.
 #[unsafe(no_mangle)]

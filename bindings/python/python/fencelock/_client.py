@@ -81,7 +81,7 @@ def connect(url: str | RedisClient | None = None, **options: Unpack[ClientOption
     - ``username``, ``password``: the credentials, without percent-encoding.
     - ``password_file``: a file with the password, which is reread for each new connection, like the
       TLS files.
-    - ``connect_timeout``: the timeout for connecting, and for an acquire that never gets a reply.
+    - ``connect_timeout``: the timeout for connecting, also within a lazy client's acquire.
       Default 5.
     - ``request_timeout``: the timeout of one request. Default 2, or 10 on MongoDB.
     - ``lazy``: True returns at once and connects on the first request, so that a service can start

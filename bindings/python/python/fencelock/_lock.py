@@ -185,7 +185,8 @@ class Lock(Transactional):
     def try_acquire(self) -> Lease | None:
         """Acquires the lock if it is free and has no waiters, else returns None.
 
-        It never queues, and raises the same errors as ``acquire``, except LockTimeout.
+        It never queues on the server, and takes as long as ``acquire(timeout=0)``. It raises the
+        same errors, except LockTimeout.
         """
         owner = current_owner()
         if self._is_upgrade(self._latest_hold(owner)):

@@ -41,7 +41,7 @@ public final class ClientOptions {
     }
 
     /**
-     * Sets the timeout for the first connection, and for an acquire that never gets a reply.
+     * Sets the timeout for the first connection, also within a lazy client's acquire.
      *
      * @param limit 1 ms to 1 h; 5 s by default
      * @return these options with this timeout
