@@ -142,8 +142,9 @@ async fn g4_under_sentinel_locks_continue_while_the_old_primary_reloads() {
         fill(&service.servers[0], keys, &"x".repeat(size));
         wait_for_replica(&service.servers[0]);
         service.servers[0].kill();
-        wait_until("the failover", || async { service.primary() == service.servers[1].port() })
-            .await;
+        // `connect` doesn't retry, and would go to the old primary while most sentinels name it.
+        let is_over = || async { service.all_name_primary(service.servers[1].port()) };
+        wait_until("the failover", is_over).await;
         // A busy machine must not cause a second failover.
         service.set_option("down-after-milliseconds", "600000");
         service.servers[0].restart();

@@ -81,6 +81,14 @@ impl RedisSentinel {
         port
     }
 
+    /// Returns true if every sentinel names the primary on this port. The leader of a failover names
+    /// a new primary before the others do.
+    pub fn all_name_primary(&self, port: u16) -> bool {
+        let command = ["SENTINEL", "GET-MASTER-ADDR-BY-NAME", SERVICE];
+        let mut replies = self.sentinels.iter().map(|s| query(s.port.number(), &command));
+        replies.all(|reply| reply.is_ok_and(|(_, named): (String, u16)| named == port))
+    }
+
     /// Changes an option of the service on all sentinels.
     pub fn set_option(&self, option: &str, value: &str) {
         let command = ["SENTINEL", "SET", SERVICE, option, value];
