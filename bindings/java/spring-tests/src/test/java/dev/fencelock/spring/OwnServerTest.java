@@ -47,7 +47,7 @@ class OwnServerTest {
     static void start() throws Exception {
         servers = new OwnServers(folder);
         port = servers.redis(
-                "user default on \">" + PASSWORD + "\" >plain ~* &* +@all",
+                "user default on \">" + PASSWORD + "\" >plain >a/b?c#d ~* &* +@all",
                 "user shop on \">shop" + PASSWORD + "\" ~* &* +@all");
     }
 
@@ -98,6 +98,12 @@ class OwnServerTest {
     @Test
     void aUrlWithOnlyAPassword() {
         assertLocksInRedis(redis("url=redis://plain@127.0.0.1:" + port));
+    }
+
+    /** The starter's error about an ambiguous URL gives this advice. */
+    @Test
+    void aUrlWithAPercentEncodedPassword() {
+        assertLocksInRedis(redis("url=redis://:a%2Fb%3Fc%23d@127.0.0.1:" + port));
     }
 
     /** The versions of Spring Boot differ in the database that they choose here. */

@@ -88,9 +88,18 @@ final class ClientFactory {
         if (ServerUrl.isMongoDb(url)) {
             place += ", in the collection " + collection;
         }
-        Fencelock client = Fencelock.connect(url, options.lazy(true));
-        LogFactory.getLog(ClientFactory.class).info("fencelock keeps its locks in " + place);
-        return client;
+        try {
+            Fencelock client = Fencelock.connect(url, options.lazy(true));
+            LogFactory.getLog(ClientFactory.class).info("fencelock keeps its locks in " + place);
+            return client;
+        } catch (InvalidArgumentException error) {
+            // The core quotes an invalid prefix, collection or root, which here may end with a password.
+            if (ServerUrl.hasSecondQuestionMark(url)) {
+                throw new InvalidArgumentException("the URL from " + origin + " has a second ?; separate its options"
+                        + " with &, and percent-encode ? as %3F in a password or a value");
+            }
+            throw error;
+        }
     }
 
     /**

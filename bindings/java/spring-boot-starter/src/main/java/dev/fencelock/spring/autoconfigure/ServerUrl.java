@@ -28,6 +28,9 @@ final class ServerUrl {
     /** MongoDB's {@code authMechanismProperties} can contain a session token. */
     private static final String PASSWORD_OPTION = "(?i)[?&]([\\w.]*pass(word)?|authMechanismProperties)=[^&]*";
 
+    /** Matches a MongoDB option with free text, as in {@code appName=@shop@}, unless it may end in {@code @host/}. */
+    private static final String TEXT_OPTION = "(?i)(?<=[?&;])(appName|readPreferenceTags)=[^&;/]*(?=[&;]|$)";
+
     private final BeanWrapper properties;
     private final List<String> options = new ArrayList<>();
     private final Set<String> withPlaceholder = new TreeSet<>();
@@ -47,6 +50,7 @@ final class ServerUrl {
         String scheme = usesTls ? "rediss" : "redis";
         if (has("url")) {
             reject("sentinel.master", "cluster.nodes");
+            rejectAmbiguousPassword("url", get("url"));
             // The version of Spring Boot decides if the database in the URL counts.
             BeanWrapper factory = PropertyAccessorFactory.forBeanPropertyAccess(connectionFactory);
             Object database = factory.getPropertyValue("database");
@@ -85,7 +89,16 @@ final class ServerUrl {
         return url;
     }
 
+    /** Applies the core's rule to the whole URL, because the core doesn't get the part after a ? or #. */
+    private void rejectAmbiguousPassword(String name, String url) {
+        if (url.matches("(?s)[^/]*//[^/?#]*[/?#].*@.*")) {
+            throw new InvalidArgumentException(fullName(name) + " has an @ after a /, ? or #; percent-encode these"
+                    + " characters as %2F, %3F and %23 in a password, and @ as %40 in a path or an option");
+        }
+    }
+
     private String mongoDbOfUri() {
+        rejectAmbiguousPassword("uri", get("uri").replaceAll(TEXT_OPTION, ""));
         String url = get("uri").split("\\?")[0];
         for (String option : get("uri").substring(url.length()).split("[?&;]")) {
             if (option.matches(COPIED_OPTION)) {
@@ -197,29 +210,40 @@ final class ServerUrl {
         return StringUtils.startsWithIgnoreCase(url, "mongodb");
     }
 
-    /** Returns the collection of a MongoDB URL's locks, which doesn't depend on the URL's database. */
+    /** Returns true if the URL has a second {@code ?}, which can be a part of a password or a mistyped {@code &}. */
+    static boolean hasSecondQuestionMark(String url) {
+        return url.indexOf('?') != url.lastIndexOf('?');
+    }
+
+    /** Returns true if this part of the URL may have a password, because a separator is mistyped or not encoded. */
+    private static boolean isAmbiguous(String part, String url) {
+        return part.contains("=") || hasSecondQuestionMark(url);
+    }
+
+    /** Returns the collection of a MongoDB URL's locks for the log. It doesn't depend on the URL's database. */
     static String collection(String url) {
         Matcher option = Pattern.compile(".*[?&]fl\\.collection=([^&]*)").matcher(url);
-        return option.lookingAt() ? option.group(1) : "fencelock.locks";
+        String collection = option.lookingAt() ? option.group(1) : "fencelock.locks";
+        return isAmbiguous(collection, url) ? "***" : collection;
     }
 
     /**
      * Returns the URL without its credentials, and with only those options that say where the locks are. Of a MongoDB
-     * URL, only the hosts remain.
+     * URL, only the hosts remain, and of an ambiguous URL only the scheme.
      */
     static String withoutSecrets(String url) {
         String beforeOptions = url.split("\\?", 2)[0];
-        if (url.lastIndexOf('@') > beforeOptions.length()) {
-            // A password has an unescaped `?` or `@`, so no part after the scheme is safe to show.
+        String server = beforeOptions.replaceFirst("(?s)(:/*).*@", "$1");
+        if (url.lastIndexOf('@') > beforeOptions.length() || isAmbiguous(server, url)) {
+            // An `@` among the options can be the end of a password too.
             return url.substring(0, url.indexOf(':') + 1);
         }
-        String server = beforeOptions.replaceFirst("(?s)(:/*).*@", "$1");
         if (isMongoDb(url)) {
             return server.replaceFirst("(//[^/]*)/.*", "$1");
         }
         List<String> shown = new ArrayList<>(
                 Arrays.asList(url.substring(beforeOptions.length()).split("[?&]")));
-        shown.removeIf(option -> !option.matches("fl\\.(prefix|root)=.*"));
+        shown.removeIf(option -> !option.matches("fl\\.(prefix|root)=[^=]*"));
         return withOptions(server, shown);
     }
 }

@@ -14,6 +14,7 @@ import java.util.Map;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
+import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.boot.LazyInitializationBeanFactoryPostProcessor;
 import org.springframework.boot.SpringBootVersion;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
@@ -47,11 +48,11 @@ class ServerSettingsTest {
                 Arrays.stream(settings).map(prefix::concat).toArray(String[]::new));
     }
 
-    private static ApplicationContextRunner redis(String... settings) {
+    static ApplicationContextRunner redis(String... settings) {
         return app("(Data)?Redis", REDIS, settings);
     }
 
-    private static ApplicationContextRunner mongoDb(String... settings) {
+    static ApplicationContextRunner mongoDb(String... settings) {
         return app("Mongo", MONGODB, settings);
     }
 
@@ -79,6 +80,20 @@ class ServerSettingsTest {
         assertUrl("rediss://u:p%40@a:1/0", redis("url=rediss://u:p%40@a:1", "host=b"));
     }
 
+    @ParameterizedTest
+    @ValueSource(strings = {"redis://u:42?x@a:1", "redis://u:42#x@a:1", "redis://u:42/0?x@a:1"})
+    void aRedisUrlWhosePasswordNeedsEncodingStopsTheStart(String url) {
+        assertRejected(REDIS + "url has an @ after a /, ? or #; percent-encode", redis("url=" + url));
+    }
+
+    @Test
+    void aMongoDbUriWhosePasswordNeedsEncodingStopsTheStart() {
+        // All drivers accept this URI, but the newer ones take `u:42` for the host.
+        assertRejected(
+                MONGODB + "uri has an @ after a /, ? or #; percent-encode",
+                mongoDb("uri=mongodb://u:42?x=y@a.invalid/shop"));
+    }
+
     @Test
     void aRedisCluster() {
         assertUrl("redis-cluster://:p@a:1,b:2", redis("cluster.nodes[0]=a:1", "cluster.nodes[1]=b:2", "password=p"));
@@ -98,6 +113,8 @@ class ServerSettingsTest {
                 "mongodb://a.invalid                          | mongodb://a.invalid/?directConnection=true",
                 "mongodb://u:p%40@[::1]:1/shop?replicaSet=r   | mongodb://u:p%40@[::1]:1/shop?replicaSet=r",
                 "mongodb://a.invalid/?replicaSet=r;w=0;tls=true | mongodb://a.invalid/?replicaSet=r&tls=true",
+                "mongodb://u:p@a.invalid/shop?appName=a@b     | mongodb://u:p@a.invalid/shop?directConnection=true",
+                "mongodb://a.invalid:1/?w=1&appname=@a@&tls=true | mongodb://a.invalid:1/?tls=true&directConnection=true",
                 "mongodb://a.invalid,b.invalid/?w=0&ssl=true  | mongodb://a.invalid,b.invalid/?ssl=true"
             })
     void aMongoDbUriKeepsItsDatabaseAndLosesItsTuning(String uri, String url) {
