@@ -1,5 +1,8 @@
-//! Exports the stats of a [`Client`] to the [`metrics`] crate's recorder, and so to Prometheus,
-//! OpenTelemetry and others.
+//! Exports the stats of a [`Client`] to the [`metrics`] crate's recorder, and so to Prometheus
+//! and others.
+//!
+//! This crate uses `metrics` 0.25. An exporter on another version gets nothing, because each
+//! version has its own recorder. `cargo tree -i metrics` fails if your program has several.
 //!
 //! ```
 //! # async fn run() -> fencelock::Result<()> {

@@ -4,7 +4,7 @@
 #![allow(clippy::unwrap_used)]
 
 use std::collections::HashMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use fencelock::Client;
 use metrics_util::debugging::{DebugValue, DebuggingRecorder, Snapshotter};
@@ -35,7 +35,9 @@ async fn the_stats_reach_the_recorder_and_each_sample_counts_once() {
     // The lease outlives the close, so the export must too.
     client.close().await;
     let mut found = HashMap::new();
+    let start = Instant::now();
     while found.get("fencelock.leases orders") != Some(&vec![1.0]) {
+        assert!(start.elapsed().as_secs() < 60, "does the recorder use another `metrics`?");
         tokio::time::sleep(Duration::from_millis(100)).await;
         read(&snapshotter, &mut found);
     }
