@@ -222,7 +222,8 @@ impl ServerName {
             RequestError::Redis(error) => self.translate_redis_error(error).with_source(text()),
             RequestError::ClosedByServer(_) => self
                 .unavailable(&format!(
-                    "closed the connection at once ({}); if it expects TLS, use the rediss scheme",
+                    "closed the connection at once ({}); it may have reached its connection limit \
+                     (maxclients), or if it expects TLS, use the rediss scheme",
                     text()
                 ))
                 .with_source(text()),

@@ -238,6 +238,8 @@ async fn the_error_explains_a_mixup_of_tls_and_plaintext_ports() {
         expect_rejected(&format!("redis://127.0.0.1:{port}/"), ClientOptions::new()).await;
     assert_eq!(code, "UNAVAILABLE", "{text}");
     assert!(text.contains("use the rediss scheme"), "{text}");
+    // A full server can close a connection in the same way.
+    assert!(text.contains("maxclients"), "{text}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

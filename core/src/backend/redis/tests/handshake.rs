@@ -346,6 +346,10 @@ async fn g10_a_server_at_maxclients_is_unavailable() {
     let server = RedisServer::start();
     let mut raw = raw(server.port());
     redis::cmd("CONFIG").arg(&["SET", "maxclients", "1"]).exec(&mut raw).unwrap();
-    let error = connect_error(&server.url()).await;
-    assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
+    // The server's reason only arrives sometimes, because the server resets the connection.
+    for _ in 0..20 {
+        let error = connect_error(&server.url()).await;
+        assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
+        assert!(error.to_string().contains("maxclients"), "{error}");
+    }
 }
