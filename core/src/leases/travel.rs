@@ -97,3 +97,22 @@ fn scope(settings: &Settings) -> Result<u32> {
         )),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::options::ClientOptions;
+
+    /// A later version must resume the strings that still wait in a queue.
+    #[test]
+    fn g12_the_scope_is_stable() {
+        for (kind, options, expected) in [
+            (BackendKind::Redis, ClientOptions::new(), 0x9208_08f0),
+            (BackendKind::Redis, ClientOptions::new().prefix("shop:"), 0x1802_d27e),
+            (BackendKind::MongoDb, ClientOptions::new(), 0x755a_8751),
+            (BackendKind::MongoDb, ClientOptions::new().collection("shop.leases"), 0xa635_32cc),
+        ] {
+            assert_eq!(scope(&options.into_settings(kind).unwrap()).unwrap(), expected, "{kind}");
+        }
+    }
+}

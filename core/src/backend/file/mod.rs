@@ -361,4 +361,15 @@ mod tests {
             assert_eq!(directory_from_url(&parsed).unwrap(), "/a/b c", "{url:?}");
         }
     }
+
+    /// Two versions only exclude each other if they lock the same file.
+    #[test]
+    fn g1_the_name_of_a_locks_file_is_stable() {
+        for (name, file) in [
+            ("order/42", "12e4be1bb177a39c558de9551603d814"),
+            ("Zürich 🔒", "75fd868799b4c03776ae4620709413b7"),
+        ] {
+            assert_eq!(lock_file_name(&Name::new(name).unwrap()), file);
+        }
+    }
 }
