@@ -10,8 +10,8 @@ use std::time::Duration;
 use fastrand::Rng;
 
 use self::store::Store;
-use super::Backend;
 use super::testing::{HANG_TIMEOUT, expect_soon, ms};
+use super::{Backend, ReplyFuture};
 use crate::config::settings::BackendKind::{self, File, MongoDb, Redis, ZooKeeper};
 use crate::diagnostics::info::{LockInfo, LockState};
 use crate::name::Name;
@@ -49,8 +49,8 @@ struct Differences {
     /// The backend has its own rules for the waiters of a client that has missed a claim. It also
     /// treats a revoked reservation as unclaimed.
     has_own_claim_rules: bool,
-    /// A lease has no expiry and no cooldown. The client sees a change with a delay, and forgets a
-    /// lease after its release.
+    /// A lease has no expiry and no cooldown. The client sees a change with a delay, even in a read
+    /// from the leader, and forgets a lease after its release.
     uses_sessions: bool,
 }
 
@@ -362,15 +362,16 @@ impl Run<'_> {
         let infos = self.locks.iter().map(|lock| lock.record.info(&lock.name, &mut self.context));
         let expected: Vec<_> = infos.filter(LockInfo::is_in_use).collect();
         let expected: BTreeMap<_, _> = expected.iter().map(|info| self.summary(info)).collect();
-        let listed = self.clients[0].1.list().await;
-        compare(&[expected], listed.map(|all| all.iter().map(|info| self.summary(info)).collect()))
+        let summary = |all: &Vec<LockInfo>| all.iter().map(|info| self.summary(info)).collect();
+        self.read_until(expected, |backend| backend.list(), summary).await.map(drop)
     }
 
     async fn inspect(&mut self, lock: usize) -> Outcome {
         let Lock { name, record, .. } = &self.locks[lock];
         let expected = record.info(name, &mut self.context);
-        let info = self.clients[0].1.inspect(name).await.map_err(|error| error.to_string())?;
-        compare(&[self.summary(&expected)], Ok(self.summary(&info)))?;
+        let summary = |info: &LockInfo| self.summary(info);
+        let info =
+            self.read_until(summary(&expected), |backend| backend.inspect(name), summary).await?;
         for (holder, real) in expected.holders.iter().zip(&info.holders) {
             if holder.state == LockState::Held {
                 let (owner, real) = (holder.owner.parse().unwrap(), real.token.ok_or("no token")?);
@@ -378,6 +379,24 @@ impl Run<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Returns a read whose summary is as expected. With sessions, repeats a read that differs,
+    /// because even ZooKeeper's leader can lag behind a write that a follower has acknowledged.
+    async fn read_until<T, S: PartialEq + Debug>(
+        &self,
+        expected: S,
+        read: impl Fn(&dyn Backend) -> ReplyFuture<T>,
+        summary: impl Fn(&T) -> S,
+    ) -> Result<T, String> {
+        let start = std::time::Instant::now();
+        loop {
+            let reply = read(&*self.clients[0].1).await.map_err(|error| error.to_string())?;
+            let found = summary(&reply);
+            if found == expected || !self.wait_for_session(start).await {
+                return compare(&[expected], Ok(found)).map(|()| reply);
+            }
+        }
     }
 
     /// Returns the name of a lock, and a line for each holder and waiter.

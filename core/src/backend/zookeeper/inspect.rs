@@ -152,8 +152,9 @@ impl ZooKeeperInner {
     }
 }
 
-/// Makes the connected server catch up with the leader. Otherwise, it may still show released
-/// locks.
+/// Makes the connected server catch up with the leader, so that a read is recent. The read can
+/// still miss the newest write, because the leader may apply a write after a follower has
+/// acknowledged it. Grants and renewals don't rely on this sync.
 async fn sync_with_leader(heartbeat: &Heartbeat, path: &str) -> Result<(), RequestError> {
     heartbeat.session.wait_until_connected().await?;
     heartbeat.session.sync(path).await
