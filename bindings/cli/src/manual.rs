@@ -24,7 +24,8 @@ const ENVIRONMENT: &[(&str, &str)] = &[
     ("FENCELOCK_NAME", "The name of the lock, which run passes to its command."),
     (
         "FENCELOCK_TOKEN",
-        "The fencing token, which run passes to its command. It exceeds all earlier tokens.",
+        "The fencing token, which run passes to its command. It exceeds all earlier tokens of \
+         the lock, with rare exceptions if the server loses data.",
     ),
 ];
 

@@ -115,7 +115,8 @@ class Lease(Transactional):
 
     @property
     def token(self) -> int:
-        """The fencing token: strictly greater than every earlier token of this name.
+        """The fencing token: greater than every earlier token of this name, with rare exceptions
+        if the server loses data (guarantee G3).
 
         Only the tokens of exclusive locks show which holder is newer. Readers and holders of a
         semaphore run concurrently, so your database must not reject the lower of their tokens.

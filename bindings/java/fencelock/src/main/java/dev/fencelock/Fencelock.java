@@ -215,7 +215,7 @@ public final class Fencelock implements AutoCloseable {
     }
 
     /**
-     * Works like {@link #acquire(String)}, but waits for up to {@code timeout}.
+     * Works like {@link #acquire(String)}, but with this {@linkplain NamedLock timeout}.
      *
      * @param name 1 to 1024 bytes of UTF-8 without NUL, not beginning with {@code ~fl}
      * @param timeout 0 to 10 years; zero makes one attempt, which can succeed

@@ -61,7 +61,7 @@ import javax.sql.DataSource;
  * holds the lock.
  */
 public final class NamedLock implements Lock, TransactionRunner {
-    /** The core's longest wait. {@link Lock} allows longer waits, which are cut to this one. */
+    /** The core's longest timeout. {@link Lock} allows longer waits, which are cut to this one. */
     private static final Duration MAX_TIMEOUT = Duration.ofDays(3650);
 
     /** The value for a missing limit. */
@@ -118,7 +118,7 @@ public final class NamedLock implements Lock, TransactionRunner {
     // Acquiring for a try-with-resources block.
 
     /**
-     * Waits for the lock, up to its {@link LockOptions#timeout timeout}. The default is forever.
+     * Waits for the lock, with its {@link LockOptions#timeout timeout}. The default is forever.
      *
      * @return one hold, which its {@link RustLock#close} releases
      * @throws LockTimeoutException if the lock has a timeout that expires
@@ -131,7 +131,7 @@ public final class NamedLock implements Lock, TransactionRunner {
     }
 
     /**
-     * Waits for the lock, for up to {@code timeout}.
+     * Waits for the lock, with this {@linkplain NamedLock timeout}.
      *
      * @param timeout 0 to 10 years; zero makes one attempt, which can succeed
      * @return one hold, which its {@link RustLock#close} releases
@@ -255,9 +255,9 @@ public final class NamedLock implements Lock, TransactionRunner {
     }
 
     /**
-     * Waits for the lock, for up to {@code time}.
+     * Waits for the lock, with {@code time} as the timeout.
      *
-     * @param time the longest wait; zero or less makes one attempt, which can succeed
+     * @param time the {@linkplain NamedLock timeout}; zero or less makes one attempt, which can succeed
      * @param unit the unit of {@code time}
      * @return true if this thread holds the lock now
      * @throws InterruptedException if the thread is interrupted on entry or while waiting; nothing
@@ -282,7 +282,7 @@ public final class NamedLock implements Lock, TransactionRunner {
      * <p>If this thread already holds a fixed lock, the call {@link #renew(Duration) extends} it to
      * {@code leaseTime} from now. A nested call never turns the watchdog on or off.
      *
-     * @param waitTime the longest wait; zero or less makes one attempt, which can succeed
+     * @param waitTime the {@linkplain NamedLock timeout}; zero or less makes one attempt, which can succeed
      * @param leaseTime 100 ms to 24 h; zero or less, usually -1, for the lock's own ttl with renewals
      * @param unit the unit of both times
      * @return true if this thread holds the lock now
@@ -473,7 +473,7 @@ public final class NamedLock implements Lock, TransactionRunner {
      * the stage of {@code work} would release the lock while the work still runs.
      *
      * @param <T> the type of the result
-     * @param timeout the longest wait, 0 to 10 years; zero makes one attempt, which can succeed
+     * @param timeout the {@linkplain NamedLock timeout}, 0 to 10 years; zero makes one attempt, which can succeed
      * @param work starts the work, and returns a stage that completes when all of it has ended
      * @return a future with the outcome of the work, which completes after the release. It fails with
      *     {@link LockTimeoutException} if the timeout expires. As in {@link RustLock#close}, a loss is a
@@ -486,7 +486,7 @@ public final class NamedLock implements Lock, TransactionRunner {
     }
 
     /**
-     * Waits for the lock in the background, up to its {@link LockOptions#timeout timeout}. The lock
+     * Waits for the lock in the background, with its {@link LockOptions#timeout timeout}. The lock
      * belongs to no thread: any thread may close it, and no thread can re-enter it.
      *
      * @return a future; cancelling it cancels the wait, and nothing is left behind. Your callbacks
@@ -497,7 +497,7 @@ public final class NamedLock implements Lock, TransactionRunner {
     }
 
     /**
-     * Works like {@link #acquireAsync()}, for up to {@code timeout}.
+     * Works like {@link #acquireAsync()}, with this {@linkplain NamedLock timeout}.
      *
      * @param timeout 0 to 10 years; zero makes one attempt, which can succeed
      * @return a future that fails with {@link LockTimeoutException} if the timeout expires; cancelling

@@ -23,10 +23,10 @@ public class Lock internal constructor(
      * which case they drop the lease and the lock stays held. Use [timeout] instead of
      * `withTimeout`, or use [withLock], which is always safe.
      *
-     * @param timeout the longest wait; zero makes one attempt, which can succeed; null for the
-     *   lock's own timeout, which is forever by default. In a burst, or with a slow or unreachable
-     *   server, each name can take the longer of the timeout (30 s for zero) and the request
-     *   timeout, plus one request timeout.
+     * @param timeout the time to wait for a lock that is taken; zero makes one attempt, which can
+     *   succeed; null for the lock's own timeout, which is forever by default. In a burst, or with
+     *   a slow or unreachable server, each name can take the longer of the timeout (30 s for zero)
+     *   and the request timeout, plus one request timeout.
      * @throws LockTimeoutException if the timeout expires
      * @throws InvalidArgumentException if the timeout is negative or longer than 10 years
      * @throws UnavailableException if an outage lasts until the timeout, or for 30 s without one,
@@ -60,7 +60,7 @@ public class Lock internal constructor(
      * backend doesn't reply at the end, the release continues in the background until the
      * deadline, and a warning is logged.
      *
-     * @param timeout the longest wait, as for [acquire]
+     * @param timeout the timeout, as for [acquire]
      * @throws LockLostException if the lock was lost
      */
     public suspend fun <T> withLock(timeout: Duration? = null, body: suspend (Lease) -> T): T =

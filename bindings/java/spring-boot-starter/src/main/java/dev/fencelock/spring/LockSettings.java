@@ -15,7 +15,7 @@ final class LockSettings {
 
     final boolean isFenced;
 
-    /** The longest wait for the lock; null = the time from the properties. */
+    /** The timeout, as in {@link Locked#timeout}; null = the time from the properties. */
     final Duration timeout;
 
     final boolean skipsIfLocked;

@@ -79,8 +79,9 @@ public @interface Locked {
     String[] value();
 
     /**
-     * The longest wait for the lock, after which the call throws {@link
-     * dev.fencelock.LockTimeoutException}.
+     * The time after which the call throws {@link dev.fencelock.LockTimeoutException} if the lock is
+     * still taken. See {@link dev.fencelock.NamedLock} for the rule in a burst or an outage, when the
+     * call can take longer and throw {@link dev.fencelock.UnavailableException}.
      *
      * @return a duration with a unit, such as {@code 5s}; empty to use the property {@code
      *     fencelock.timeout}

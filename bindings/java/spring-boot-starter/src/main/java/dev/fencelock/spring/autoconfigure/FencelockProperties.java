@@ -44,7 +44,10 @@ public class FencelockProperties {
      */
     private String replicas;
 
-    /** Maximum time that @Locked and Locks wait for a lock. */
+    /**
+     * Time for which @Locked and Locks wait for a lock that is taken. In a burst or an outage, a call
+     * can take longer; see the Javadoc of NamedLock.
+     */
     private Duration timeout = Duration.ofSeconds(30);
 
     /** Time for which the backend keeps a lock of @Locked, Locks or the LockRegistry after a crash. */
