@@ -54,6 +54,13 @@ CLAIMS = [
     ),
     Claim(
         "core/docs/jobs.md",
+        ["python", "sh"],
+        "tests/e2e/docs/test_zookeeper_job.py",
+        "A short job on ZooKeeper",
+        "A short job on ZooKeeper",
+    ),
+    Claim(
+        "core/docs/jobs.md",
         ["java"],
         "bindings/java/spring-tests/src/test/java/dev/fencelock/spring/ScheduledJobTest.java",
         "jobs.md",
