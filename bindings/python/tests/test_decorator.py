@@ -1,6 +1,7 @@
 """A lock decorates functions. Each call runs in its own block."""
 
 import asyncio
+import enum
 import inspect
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -112,6 +113,17 @@ def test_the_arguments_fill_the_name(local: Client) -> None:
     order = SimpleNamespace(id=7)
     assert Shop().ship(order, by="air") == ["{tag}/eu/007/pack/air"]
     assert Shop().ship(step="{x}", order=order, by="sea") == ["{tag}/eu/007/{x}/sea"]
+
+
+def test_the_value_of_an_enum_gives_one_name_in_all_versions(local: Client) -> None:
+    class Region(str, enum.Enum):
+        EU = "eu"
+
+    @local.lock("settle/{region.value}")
+    def settle(region: Region) -> list[str]:
+        return held(local)
+
+    assert settle(Region.EU) == ["settle/eu"]
 
 
 def test_all_kinds_of_decorators_fill_their_names(local: Client) -> None:
