@@ -93,10 +93,10 @@ final class ClientFactory {
             LogFactory.getLog(ClientFactory.class).info("fencelock keeps its locks in " + place);
             return client;
         } catch (InvalidArgumentException error) {
-            // The core quotes an invalid prefix, collection or root, which here may end with a password.
-            if (ServerUrl.hasSecondQuestionMark(url)) {
-                throw new InvalidArgumentException("the URL from " + origin + " has a second ?; separate its options"
-                        + " with &, and percent-encode ? as %3F in a password or a value");
+            // The core quotes an invalid host, prefix, collection or root, which here may end with a password.
+            if (ServerUrl.isAmbiguous(url)) {
+                throw new InvalidArgumentException("the URL from " + origin + " is invalid, and has a second ? or a"
+                        + " stray =; separate its options with &, and percent-encode any other ? as %3F and = as %3D");
             }
             throw error;
         }

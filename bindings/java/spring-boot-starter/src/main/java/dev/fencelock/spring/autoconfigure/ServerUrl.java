@@ -210,21 +210,22 @@ final class ServerUrl {
         return StringUtils.startsWithIgnoreCase(url, "mongodb");
     }
 
-    /** Returns true if the URL has a second {@code ?}, which can be a part of a password or a mistyped {@code &}. */
-    static boolean hasSecondQuestionMark(String url) {
-        return url.indexOf('?') != url.lastIndexOf('?');
-    }
-
-    /** Returns true if this part of the URL may have a password, because a separator is mistyped or not encoded. */
-    private static boolean isAmbiguous(String part, String url) {
-        return part.contains("=") || hasSecondQuestionMark(url);
+    /**
+     * Returns true if the URL has a second {@code ?}, or an {@code =} in a part that says where the locks are. A
+     * password can be in any part of such a URL, because a separator may be mistyped or lack percent-encoding.
+     */
+    static boolean isAmbiguous(String url) {
+        return url.indexOf('?') != url.lastIndexOf('?')
+                || url.matches("(?s)[^?]*=[^?@]*(\\?.*)?|.*[?&]fl\\.(prefix|root|collection)=[^&]*=.*");
     }
 
     /** Returns the collection of a MongoDB URL's locks for the log. It doesn't depend on the URL's database. */
     static String collection(String url) {
         Matcher option = Pattern.compile(".*[?&]fl\\.collection=([^&]*)").matcher(url);
-        String collection = option.lookingAt() ? option.group(1) : "fencelock.locks";
-        return isAmbiguous(collection, url) ? "***" : collection;
+        if (!option.lookingAt()) {
+            return "fencelock.locks";
+        }
+        return isAmbiguous(url) ? "***" : option.group(1);
     }
 
     /**
@@ -233,17 +234,17 @@ final class ServerUrl {
      */
     static String withoutSecrets(String url) {
         String beforeOptions = url.split("\\?", 2)[0];
-        String server = beforeOptions.replaceFirst("(?s)(:/*).*@", "$1");
-        if (url.lastIndexOf('@') > beforeOptions.length() || isAmbiguous(server, url)) {
-            // An `@` among the options can be the end of a password too.
+        // An `@` among the options can be the end of a password too.
+        if (isAmbiguous(url) || url.lastIndexOf('@') > beforeOptions.length()) {
             return url.substring(0, url.indexOf(':') + 1);
         }
+        String server = beforeOptions.replaceFirst("(?s)(:/*).*@", "$1");
         if (isMongoDb(url)) {
             return server.replaceFirst("(//[^/]*)/.*", "$1");
         }
         List<String> shown = new ArrayList<>(
                 Arrays.asList(url.substring(beforeOptions.length()).split("[?&]")));
-        shown.removeIf(option -> !option.matches("fl\\.(prefix|root)=[^=]*"));
+        shown.removeIf(option -> !option.matches("fl\\.(prefix|root)=.*"));
         return withOptions(server, shown);
     }
 }

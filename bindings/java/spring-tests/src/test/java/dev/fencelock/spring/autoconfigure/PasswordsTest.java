@@ -130,6 +130,8 @@ class PasswordsTest {
                 "mongodb://shop@a.invalid/?fl.collection=a.b,fl.password=Zq7xK",
                 "mongodb://shop@a.invalid/?fl.password=a?fl.collection=Zq7xK.9wVb3",
                 "mongodb://shop@a.invalid/?w=1?fl.password=Zq7xK",
+                "mongodb://shop@a.invalid/?fl.collection=locks,password=Zq7xK",
+                "mongodb://shop@a.invalid:1&fl.password=Zq7xK",
                 "redis://a/?password=a?fl.prefix=Zq7xK",
                 "redis://a/?fl.prefix=a?password=Zq7xK",
                 "redis://a/?fl.prefix=a;password=Zq7xK",
@@ -138,11 +140,18 @@ class PasswordsTest {
                 "redis://a/?db=1?password=Zq7xK",
                 "redis-sentinel://a/main&fl.sentinel_password=Zq7xK",
                 "zookeeper://shop@a.invalid/?fl.password=a?fl.root=/Zq7xK",
+                "zookeeper://shop@a.invalid/?fl.root=a;fl.password=Zq7xK",
                 "zookeeper://shop@a.invalid/?fl.root=/a?fl.password=Zq7xK",
                 "zookeeper://shop@a.invalid/?fl.node_layout=kazoo?fl.password=Zq7xK"
             })
     void aPasswordNextToAMistypedSeparator(String url) {
         assertThat(outputOf(url, null)).doesNotContain(PARTS);
+    }
+
+    @Test
+    void aPasswordMayEndWithAnEqualsSign() {
+        assertThat(outputOf("redis://:Zq7xK==@a/?fl.prefix=lock:", null))
+                .contains("keeps its locks in redis://a/?fl.prefix=lock: (");
     }
 
     @Test
