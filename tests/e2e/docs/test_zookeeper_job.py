@@ -93,6 +93,17 @@ def test_g13_term_ends_the_sleep_and_frees_the_lock(
     wait_until(lambda: rival.inspect(name).state == "free", limit=10)
 
 
+def test_g13_term_during_the_work_ends_the_job_and_frees_the_lock(
+    service: Service, start: Start, rival: fencelock.Client, name: str
+) -> None:
+    server = start()
+    service.wait_for("begin")
+    server.terminate()
+    assert server.wait(programs.LIMIT) in (143, -signal.SIGTERM)
+    assert not service.events("end")
+    wait_until(lambda: rival.inspect(name).state == "free", limit=10)
+
+
 def test_the_caller_finds_out_about_a_loss(
     service: Service, start: Start, rival: fencelock.Client, name: str, language: str
 ) -> None:
