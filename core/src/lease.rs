@@ -49,8 +49,8 @@ impl Lease {
         self.0.leases.iter().for_each(|held| held.expect_loss());
     }
 
-    /// Returns the fencing token, which is greater than every earlier token of this name, with rare
-    /// exceptions if the server loses data (guarantee G3).
+    /// Returns the fencing token, which is greater than every earlier token of this name, with the
+    /// rare exceptions of guarantee G3.
     ///
     /// For a lease over several names, it is the token of the first one; see
     /// [`tokens`](Lease::tokens).

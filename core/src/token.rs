@@ -3,8 +3,8 @@
 use std::fmt;
 use std::num::NonZeroU64;
 
-/// The fencing token of a lease, which is greater than every earlier token of that name, with rare
-/// exceptions if the server loses data (guarantee G3).
+/// The fencing token of a lease, which is greater than every earlier token of that name, with the
+/// rare exceptions of guarantee G3.
 ///
 /// Pass it along with each write to the data that the lock protects. Your database should reject a
 /// token that is lower than the highest one it has seen, and must do that check atomically with the

@@ -53,9 +53,9 @@ impl Lease {
 }
 
 /// Returns the fencing token of a lease, which is greater than every earlier token of its lock,
-/// with rare exceptions if the server loses data (guarantee G3). Pass the token to your database,
-/// which must reject tokens lower than the highest it has seen. Do that only with exclusive locks,
-/// because readers and holders of a semaphore run concurrently.
+/// with the rare exceptions of guarantee G3. Pass the token to your database, which must reject
+/// tokens lower than the highest it has seen. Do that only with exclusive locks, because readers
+/// and holders of a semaphore run concurrently.
 ///
 /// @return 0 for an invalid lease; a token is never 0.
 #[unsafe(no_mangle)]

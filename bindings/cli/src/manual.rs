@@ -25,7 +25,7 @@ const ENVIRONMENT: &[(&str, &str)] = &[
     (
         "FENCELOCK_TOKEN",
         "The fencing token, which run passes to its command. It exceeds all earlier tokens of \
-         the lock, with rare exceptions if the server loses data.",
+         the lock, with the rare exceptions of guarantee G3.",
     ),
 ];
 

@@ -383,9 +383,8 @@ export class Lease implements AsyncDisposable, Disposable {
   readonly owner: string
 
   /**
-   * The fencing token: greater than every earlier token of this name, with rare exceptions if the
-   * server loses data (guarantee G3). `JSON.stringify` rejects a bigint, so send
-   * `String(lease.token)`.
+   * The fencing token: greater than every earlier token of this name, with the rare exceptions of
+   * guarantee G3. `JSON.stringify` rejects a bigint, so send `String(lease.token)`.
    *
    * Only tokens of exclusive locks show which holder is newer. Readers and holders of a semaphore
    * run concurrently, so your database must not reject the lower of their tokens.

@@ -115,8 +115,8 @@ class Lease(Transactional):
 
     @property
     def token(self) -> int:
-        """The fencing token: greater than every earlier token of this name, with rare exceptions
-        if the server loses data (guarantee G3).
+        """The fencing token: greater than every earlier token of this name, with the rare
+        exceptions of guarantee G3.
 
         Only the tokens of exclusive locks show which holder is newer. Readers and holders of a
         semaphore run concurrently, so your database must not reject the lower of their tokens.

@@ -81,9 +81,9 @@ public final class RustLock implements AutoCloseable, TransactionRunner {
     }
 
     /**
-     * Returns the fencing token, which is greater than every earlier token of this name, with rare
-     * exceptions if the server loses data (guarantee G3). Pass the token along with each write, and
-     * let your database reject a token that is lower than the highest it has seen.
+     * Returns the fencing token, which is greater than every earlier token of this name, with the
+     * rare exceptions of guarantee G3. Pass the token along with each write, and let your database
+     * reject a token that is lower than the highest it has seen.
      *
      * <p>Only tokens of exclusive locks show the order of the holders. Readers and holders of a
      * semaphore run concurrently, so your database must not reject the lower of their tokens.

@@ -30,9 +30,9 @@ public class Lease internal constructor(
     private val lease: FfiLease,
 ) : AutoCloseable {
     /**
-     * The fencing token, which is greater than every earlier token of this name, with rare
-     * exceptions if the server loses data (guarantee G3). Pass the token along with each write, and
-     * let your database reject a token that is lower than the highest it has seen.
+     * The fencing token, which is greater than every earlier token of this name, with the rare
+     * exceptions of guarantee G3. Pass the token along with each write, and let your database
+     * reject a token that is lower than the highest it has seen.
      *
      * Only tokens of exclusive locks show the order of the holders. Readers and holders of a
      * semaphore run concurrently.
