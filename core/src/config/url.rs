@@ -75,7 +75,15 @@ impl BackendUrl {
                 if rest.is_empty() { base.to_owned() } else { format!("{base}?{}", rest.join("&")) }
             }
         };
-        Ok((BackendUrl { scheme, url }, options))
+        let url = BackendUrl { scheme, url };
+        // Such a host begins with the login, and messages show hosts. A socket's path can have an @.
+        let is_socket = |host: &str| host.starts_with("%2F") || host.starts_with("%2f");
+        if url.hosts().split(',').any(|host| host.contains("%40") && !is_socket(host)) {
+            return Err(Error::invalid(
+                "the URL has %40 in a host; the @ before the host must not be encoded",
+            ));
+        }
+        Ok((url, options))
     }
 
     /// Writes the options `username` and `password` into the URL, so that each backend treats them
@@ -258,6 +266,30 @@ mod tests {
             assert!(error.contains("%3F") && !error.contains("hunter2"), "{error}");
         }
         for url in ["redis://u:a@b:c@h:1/", "redis://h/?password=a@b", "file:///a:b/c@d"] {
+            assert!(BackendUrl::parse(url).is_ok(), "{url}");
+        }
+    }
+
+    #[test]
+    fn g10_an_encoded_at_is_only_rejected_in_a_host() {
+        for url in [
+            "redis://u:a@hunter2%40h",
+            "valkey-cluster://u%3Ahunter2%40a,b",
+            "mongodb://u:hunter2%40%2Fa.sock",
+            "mongodb://%2Fa.sock,u%3Ahunter2%40h",
+        ] {
+            let error = BackendUrl::parse(url).unwrap_err().to_string();
+            assert!(error.contains("must not be encoded") && !error.contains("hunter2"), "{error}");
+        }
+        for url in [
+            "redis://u%40a:p%40@h",
+            "redis://h?password=a%40b",
+            "unix://:p%40@/a%40b",
+            "zookeeper://h/a%40b?fl.root=/c%40d",
+            "file:///a%40b",
+            "mongodb://%2Fhome%2Fme%40corp%2Fmongodb.sock",
+            "mongodb://u:p@h,%2fme%40corp%2fmongodb.sock/?appName=a%40b",
+        ] {
             assert!(BackendUrl::parse(url).is_ok(), "{url}");
         }
     }

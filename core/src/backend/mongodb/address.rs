@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mongodb::options::{ClientOptions, ConnectionString, Tls};
+use mongodb::options::{ClientOptions, ConnectionString, ServerAddress, Tls};
 
 use super::error::Deployment;
 use crate::config::reloaded::anchor;
@@ -192,6 +192,14 @@ pub(super) fn max_ordinary_requests(options: &ClientOptions) -> usize {
 
 /// Parses the URL, without I/O.
 fn parse_url(target: &BackendUrl, settings: &Settings) -> Result<ConnectionString> {
+    // Without an `@`, the driver would quote the login as a host and port. It doesn't stop at a `#`.
+    let hosts = target.split_login().and_then(|(_, rest)| rest.split(['/', '?']).next());
+    if hosts.is_some_and(|hosts| hosts.split(',').any(|host| ServerAddress::parse(host).is_err())) {
+        return Err(Error::invalid(
+            "the MongoDB URL has an invalid host or port, or lacks the @ before the host; \
+             expected mongodb://user:password@host:27017,…/?replicaSet=NAME",
+        ));
+    }
     let (mut url, ignored) = without_ignored_options(&target.url);
     // For some logins, the driver wants a password in the URL. That of the file replaces it later.
     if let Some((user, rest)) = url.split_once('@')
@@ -314,6 +322,12 @@ mod tests {
         for (url, code) in [
             ("mongodb://user:hunter2@h:notaport/", "INVALID_ARGUMENT"),
             ("mongodb://user:hunter2@/", "INVALID_ARGUMENT"),
+            // Without the @, the password is in a host or a port.
+            ("mongodb://user:hunter2/shop", "INVALID_ARGUMENT"),
+            ("mongodb://user:42#hunter2", "INVALID_ARGUMENT"),
+            ("mongodb://user:42,hunter2:h", "INVALID_ARGUMENT"),
+            ("mongodb://:hunter2", "INVALID_ARGUMENT"),
+            ("mongodb+srv://user:hunter2a.b.c/?w=1", "INVALID_ARGUMENT"),
             ("mongodb://us:er:hunter2@h/", "INVALID_ARGUMENT"),
             ("mongodb://h/?tls=maybe", "INVALID_ARGUMENT"),
             ("mongodb://user:hunter2@h/?loadBalanced=true", "UNSUPPORTED"),
@@ -333,6 +347,18 @@ mod tests {
             let error = driver_options(&target, &settings).await.unwrap_err();
             assert_eq!(error.kind().code(), code, "{url}: {error}");
             assert!(!format!("{error} {error:?}").contains("hunter2"), "{error:?}");
+        }
+    }
+
+    #[test]
+    fn g10_each_form_of_a_host_is_accepted() {
+        let settings = ClientOptions::new().into_settings(BackendKind::MongoDb).unwrap();
+        let socket = cfg!(unix).then_some("%2Fhome%2Fme%40corp%2Fmongodb.sock");
+        for hosts in ["h", "a:1,b", "[::1],[::1]:2", "u:a%40b@h:1"].into_iter().chain(socket) {
+            for rest in ["", "/shop", "?appName=a:b,c"] {
+                let (url, _) = BackendUrl::parse(&format!("mongodb://{hosts}{rest}")).unwrap();
+                assert!(parse_url(&url, &settings).is_ok(), "{hosts}{rest}");
+            }
         }
     }
 
