@@ -70,9 +70,8 @@ pub(super) fn parse_line(line: &str, now: Timestamp) -> FileContent {
 
 fn parse_record(fields: &[&str], now: Timestamp) -> Option<LockRecord> {
     let mut record = LockRecord::default();
-    let mut owners = fields.chunks_exact(FIELDS_PER_OWNER);
-    for fields in &mut owners {
-        let [token, since, until, id, client, ttl, limit, metadata] = fields else { return None };
+    let (owners, rest) = fields.as_chunks::<FIELDS_PER_OWNER>();
+    for [token, since, until, id, client, ttl, limit, metadata] in owners {
         let owner = Owner {
             id: id.parse().ok()?,
             client: client.parse().ok()?,
@@ -89,7 +88,7 @@ fn parse_record(fields: &[&str], now: Timestamp) -> Option<LockRecord> {
             None => record.queue.push_back(QueueEntry { owner, since, alive_until: until }),
         }
     }
-    let written = match owners.remainder() {
+    let written = match rest {
         [field] => parse_timestamp(field)?,
         // The line doesn't record when it was written. Assume the current time or the time of its
         // last grant, whichever is later.
