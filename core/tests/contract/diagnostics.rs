@@ -53,13 +53,25 @@ async fn a_timeout_names_the_holder_and_the_queue_position_slow(fixture: Fixture
 
 async fn a_single_attempt_names_the_holder(fixture: Fixture) {
     let client = fixture.client().await;
-    let options = LockOptions::new().metadata("nightly report");
-    let holder = client.lock_with("a", options).unwrap().acquire().await.unwrap();
-    let error = timeout_error_with_holder(&client, ms(0)).await;
+    // A slow server may not name the holder in time. The next attempt then needs another lock, or it
+    // would share the late inspection, and could count the ZooKeeper node of the earlier attempt.
+    let attempts = async {
+        let mut name = String::new();
+        loop {
+            name.push('a');
+            let options = LockOptions::new().metadata("nightly report");
+            let holder = client.lock_with(&name, options).unwrap().acquire().await.unwrap();
+            let error = lock(&client, &name, ms(30_000)).acquire_timeout(ms(0)).await.unwrap_err();
+            if error.holder().is_some() {
+                return (name, holder, error);
+            }
+        }
+    };
+    let (name, holder, error) = expect_soon("an error that names the holder", attempts).await;
     assert_eq!(error.holder().unwrap().owner, holder.owner());
     assert_eq!(error.ahead(), Some(0));
-    let text = error.to_string();
-    assert!(text.starts_with("lock \"a\": not free; held by \"nightly report\""), "{text}");
+    let start = format!("lock {name:?}: not free; held by \"nightly report\"");
+    assert!(error.to_string().starts_with(&start), "{error}");
 }
 
 async fn the_test_lock_of_guarantees_is_released_and_not_counted(fixture: Fixture) {

@@ -4,7 +4,6 @@ import asyncio
 import json
 import socket
 import sys
-import sysconfig
 import threading
 import urllib.parse
 from concurrent.futures import ThreadPoolExecutor
@@ -75,7 +74,7 @@ def contend(url: str, name: str) -> None:
         work = [threads.submit(add) for _ in range(4)]
         for future in work + [threads.submit(asyncio.run, tasks()) for _ in range(2)]:
             future.result()
-    has_gil = not sysconfig.get_config_var("Py_GIL_DISABLED") or sys._is_gil_enabled()  # type: ignore[attr-defined]
+    has_gil = sys._is_gil_enabled() if sys.version_info >= (3, 13) else True
     print(json.dumps({"count": count[0], "loops": sorted(loops), "gil": has_gil}))
 
 

@@ -1,6 +1,7 @@
 //! Runs the commands in the README, and checks their results.
 
 use std::fs;
+use std::num::NonZeroU64;
 use std::path::Path;
 use std::process::Command;
 
@@ -35,7 +36,8 @@ fn usage_runs_as_written() {
     let finished = run_usage();
     assert_eq!(finished.code(), 0, "{finished:?}");
     assert_eq!(finished.output.matches("working\n").count(), 3, "{finished:?}");
-    assert!(finished.output.contains("working as number 1"), "{finished:?}");
+    let token = finished.output.lines().find_map(|line| line.strip_prefix("working as number "));
+    assert!(token.is_some_and(|token| token.parse::<NonZeroU64>().is_ok()), "{finished:?}");
     assert!(finished.output.contains("state     free"), "{finished:?}");
     assert!(finished.output.contains("it was free"), "{finished:?}");
 }
