@@ -17,10 +17,13 @@ import java.util.regex.Pattern;
 import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import org.springframework.beans.factory.annotation.Autowired;
+import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.retry.annotation.Backoff;
 import org.springframework.retry.annotation.EnableRetry;
 import org.springframework.retry.annotation.Retryable;
 import org.springframework.scheduling.annotation.Scheduled;
+import org.springframework.transaction.annotation.Transactional;
 import org.springframework.util.ReflectionUtils;
 
 /** Runs the recipe for a scheduled job. Public, because the recipe is in another package and uses {@link Carts}. */
@@ -57,6 +60,33 @@ public class ScheduledJobTest {
 
     @EnableRetry(proxyTargetClass = true)
     static class Retries {}
+
+    /** Follows the advice for ZooKeeper. In place of the sleep, it runs {@code rest}. */
+    static class JobWithoutMinHold {
+        @Autowired
+        Sale sale;
+
+        @Locked(value = "nightly", skipIfLocked = true, maxHold = "1h")
+        public void run(Runnable work, Runnable rest) {
+            try {
+                sale.sell(work);
+            } finally {
+                rest.run();
+            }
+        }
+    }
+
+    static class Sale {
+        @Autowired
+        JdbcTemplate jdbc;
+
+        @Locked(value = "nightly", fence = true)
+        @Transactional
+        public void sell(Runnable work) {
+            jdbc.update("INSERT INTO sale VALUES (1)");
+            work.run();
+        }
+    }
 
     private static String recipe(String cron) throws Exception {
         return Release.replace(DocsTest.block(DocsTest.read("../../../core/docs/jobs.md")), "0 0 3 * * *", cron);
@@ -126,6 +156,26 @@ public class ScheduledJobTest {
             };
             assertThrows(ArithmeticException.class, () -> tick(app));
             assertEquals(3, batches.get());
+        }
+    }
+
+    @Test
+    void theTransactionOfAnotherBeanEndsWhileTheJobKeepsItsLock() {
+        try (Database database = new Database("h2");
+                App app = new App(database)
+                        .beans(JobWithoutMinHold.class, Sale.class)
+                        .start()) {
+            JobWithoutMinHold nightly = app.bean(JobWithoutMinHold.class);
+            Runnable rest = () -> {
+                assertEquals(1, database.sold());
+                assertEquals(1, database.fences());
+                assertEquals(State.HELD, app.other().inspect("nightly").state());
+            };
+            nightly.run(() -> assertEquals(0, database.sold()), rest);
+            Runnable failing = () -> {
+                throw new ArithmeticException();
+            };
+            assertThrows(ArithmeticException.class, () -> nightly.run(failing, rest));
         }
     }
 
