@@ -23,9 +23,10 @@ export PYTHONDONTWRITEBYTECODE := 1
 unexport CDPATH
 
 # The bindings are optimised and installed for users. For tests, `dev-%` overrides these three.
+# Users don't compile Java's tests, because a new warning there is an error.
 PROFILE := release
 PREFIX := target/install
-MVN_GOAL := install
+MVN_GOAL := install -Dmaven.test.skip
 
 LOCKED := $(if $(CI),--locked)
 BUILD := cargo build --profile $(PROFILE) $(LOCKED)
@@ -129,7 +130,7 @@ dist: tools-rust tools-node .venv/.zig dev-uniffi ## the packages to publish, wi
 
 # ---- Lint and documentation
 
-lint: lint-rust lint-targets lint-python lint-node lint-java docs ## style, types, licences, the C header, the targets macOS and Windows and the references
+lint: lint-rust lint-targets lint-python lint-node lint-java lint-docs ## style, types, licences, the C header, other platforms and the references
 
 # Clippy skips uniffi's generator, which is three lines of code on top of more than fifty crates.
 lint-rust: tools-rust tools-lint .venv/.ready
@@ -160,15 +161,20 @@ lint-node: $(NODE_MODULES)
 	bindings/node/node_modules/.bin/biome check --error-on-warnings --config-path=bindings/node
 
 lint-java: tools-java
+	rm -rf bindings/java/{,*/}target/lint
+	$(MVN) -Plint compile javadoc:javadoc -DskipTests -Dcargo.skip
 	$(MVN) --non-recursive spotless:check
 
-# Warnings are errors here. `--examples` selects nothing, but makes cargo reuse the libraries of the tests.
+lint-docs:
+	@$(MAKE) docs STRICT=yes
+
+# `--examples` selects nothing, but makes cargo reuse the libraries of the tests.
 docs: tools-java dev-python $(NODE_MODULES) ## the reference of each language, below target/docs
-	RUSTDOCFLAGS='-D warnings' cargo doc $(LOCKED) --no-deps -p fencelock --all-features --lib --examples
+	$(if $(STRICT),RUSTDOCFLAGS='-D warnings') cargo doc $(LOCKED) --no-deps -p fencelock --all-features --lib --examples
 	@mkdir -p target/docs && rm -rf target/docs/*
 	cp -r target/doc target/docs/rust
 	@# pdoc only finds the names of the fence after their first use.
-	$(VENV)/python -W error -c 'from fencelock import *; from pdoc.__main__ import cli; cli()' \
+	$(VENV)/python $(if $(STRICT),-W error) -c 'from fencelock import *; from pdoc.__main__ import cli; cli()' \
 		--docformat google fencelock -o target/docs/python
 	cd bindings/node && node_modules/.bin/typedoc
 	$(MVN) compile javadoc:javadoc -DskipTests -Dcargo.skip

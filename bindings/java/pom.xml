@@ -28,6 +28,8 @@
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
     <!-- Makes builds reproducible. -->
     <project.build.outputTimestamp>2026-01-01T00:00:00Z</project.build.outputTimestamp>
+    <!-- The profile lint turns javadoc's checks on. -->
+    <doclint>none</doclint>
     <!-- `make test` collects the reports of all modules in one folder. -->
     <test.reports>${project.build.directory}/surefire-reports</test.reports>
     <!-- The profile all-tests adds the tests with @Tag("slow"). -->
@@ -70,9 +72,16 @@
               <!-- The warning "try" would reject a block that holds a lock without using its variable.
                    With "options", JDK 21 and later would reject Java 8 as obsolete. -->
               <arg>-Xlint:all,-try,-processing,-options</arg>
-              <arg>-Werror</arg>
             </compilerArgs>
           </configuration>
+          <executions>
+            <execution>
+              <id>default-testCompile</id>
+              <configuration>
+                <failOnWarning>true</failOnWarning>
+              </configuration>
+            </execution>
+          </executions>
         </plugin>
         <plugin>
           <artifactId>maven-surefire-plugin</artifactId>
@@ -124,8 +133,6 @@
           <artifactId>maven-javadoc-plugin</artifactId>
           <version>3.11.3</version>
           <configuration>
-            <doclint>all</doclint>
-            <failOnWarnings>true</failOnWarnings>
             <quiet>true</quiet>
           </configuration>
         </plugin>
@@ -191,6 +198,19 @@
       <modules>
         <module>spring-tests</module>
       </modules>
+    </profile>
+    <!-- Only `make lint` rejects warnings in the product, because a user's newer JDK may find more.
+         It has its own folder, so that Maven can't reuse the output of another build. -->
+    <profile>
+      <id>lint</id>
+      <properties>
+        <doclint>all</doclint>
+        <maven.compiler.failOnWarning>true</maven.compiler.failOnWarning>
+        <maven.javadoc.failOnWarnings>true</maven.javadoc.failOnWarnings>
+      </properties>
+      <build>
+        <directory>target/lint</directory>
+      </build>
     </profile>
     <!-- Needs the sources that `make uniffi` generates. -->
     <profile>

@@ -98,8 +98,6 @@ wasm() {
     # In one build, the program would get the feature `host` of the binding.
     build wasm32-wasip2 wasm
     build wasm32-wasip2 platforms
-    CARGO_TARGET_DIR=$here CARGO_TARGET_WASM32_WASIP2_RUSTFLAGS='--cfg tokio_unstable' \
-        cargo clippy --locked --target wasm32-wasip2 -p fencelock-wasm -p fencelock-platforms -- -D warnings
 }
 
 pack() {

@@ -1,15 +1,21 @@
 #!/usr/bin/env bash
-# Runs clippy for macOS and Windows, on any system. Nothing is linked or run.
+# Runs clippy for WebAssembly, macOS and Windows, on any system. Nothing is linked or run.
 #
 # usage: tests/scripts/check-targets.sh [OPTION OF CARGO...]
 set -euo pipefail
 cd -P "$(dirname "$0")/../.."
-macos=aarch64-apple-darwin windows=x86_64-pc-windows-msvc
+wasm=wasm32-wasip2 macos=aarch64-apple-darwin windows=x86_64-pc-windows-msvc
 
-has_std() { test -d "$(rustc --print target-libdir --target $macos)" -a -d "$(rustc --print target-libdir --target $windows)"; }
+get_std() { test -d "$(rustc --print target-libdir --target "$1")" || rustup target add "$1" >/dev/null 2>&1; }
 
-has_std || rustup target add $macos $windows >/dev/null 2>&1 || true
-if ! has_std; then
+if get_std $wasm; then
+    CARGO_TARGET_WASM32_WASIP2_RUSTFLAGS='--cfg tokio_unstable' cargo clippy --target $wasm --target-dir target/macos "$@" \
+        --package=fencelock-{wasm,platforms} -- -D warnings
+else
+    echo "SKIPPED $wasm, whose standard library only comes from rustup"
+fi
+
+if ! get_std $macos || ! get_std $windows; then
     # A standard library only works with the compiler that built it.
     rust=$PWD/target/tools/rust-targets
     tests/scripts/tools.sh conda "$rust" rust=1.96.0 rust-std-{$macos,$windows}=1.96.0

@@ -73,6 +73,8 @@
         <configuration>
           <jvmTarget>17</jvmTarget>
           <args>
+            <!-- With a fixed compiler and a fixed API, a newer JDK brings no new warning. -->
+            <arg>-Xjdk-release=17</arg>
             <arg>-Werror</arg>
             <arg>-Xsuppress-version-warnings</arg>
             <!-- Keeps `copy` as internal as the constructor. Kotlin 1.9 lacks the annotation for that. -->

@@ -43,6 +43,9 @@ import org.springframework.transaction.PlatformTransactionManager;
         })
 @Import({FencelockAutoConfiguration.ProxyCreator.class, ClientConfiguration.class})
 public class FencelockAutoConfiguration {
+    /** Creates the configuration. Spring Boot calls this constructor. */
+    public FencelockAutoConfiguration() {}
+
     /** Enables proxies, even in applications that don't use them otherwise. */
     static final class ProxyCreator implements ImportBeanDefinitionRegistrar {
         @Override
