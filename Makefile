@@ -59,10 +59,10 @@ tools-%:
 # Installs a tool from its crate, unless it is on PATH: $(call cargo-tool,NAME,VERSION,FLAGS)
 cargo-tool = command -v $(1) >/dev/null || cargo install --quiet --locked --root target/tools $(1)@$(2) $(3)
 
-.venv/.ready: tests/requirements.txt bindings/python/pyproject.toml | tools-python
+.venv/.ready: tests/requirements.txt tests/constraints.txt bindings/python/pyproject.toml | tools-python
 	python3 -m venv .venv
 	$(VENV)/pip install --quiet --disable-pip-version-check $$(grep ^uv== $<)
-	$(PIP) -r $< -r bindings/python/pyproject.toml --extra test
+	$(PIP) -r $< -r bindings/python/pyproject.toml --extra test -c tests/constraints.txt
 	@touch $@
 
 # mysqlclient has no wheel for Linux or macOS. A cached build could link with the library of another clone.

@@ -22,11 +22,13 @@ table() {
     need rust cc "gcc libc6-dev" ""
     need "python node redis mongodb postgresql" python3 python3-venv python=3.11 \
         python3 -c 'import ensurepip, tomllib'
+    # tests/constraints.txt has no wheels for a newer Python.
+    need python python3 "" python=3.11 eval '! at_least 3.16 python3 --version'
     need rust "cargo rustc rustdoc cargo-fmt rustfmt cargo-clippy clippy-driver" \
         "rustc-web cargo-web" rust=1.96 at_least "$rust" cargo --version
     need lint "cargo-fmt cargo-clippy" "rustfmt-web rust-web-clippy" ""
     need "node platforms" "node npm" "" nodejs=20 eval 'at_least 20.17 node --version && on_path npm'
-    need "java zookeeper" "java javac javadoc jar" default-jdk-headless openjdk=17 at_least 17 javac --version
+    need "java zookeeper" "java javac javadoc jar" default-jdk-headless openjdk=17 javac --release 17 --version
     need "java zookeeper" mvn maven "maven=3.9 openjdk=17"
     need c pkg-config "pkg-config libjansson-dev" "pkg-config jansson" pkg-config --exists jansson
     need c ctest cmake cmake at_least 3.21 ctest --version
@@ -62,7 +64,7 @@ on_path() { # PROGRAM...
 at_least() { # VERSION COMMAND...: succeeds if the command prints this version or a newer one
     local printed version='[0-9]+(\.[0-9]+)+'
     printed=$("${@:2}" 2>&1) && [[ $printed =~ $version ]] &&
-        printf '%s\n' "$1" "${BASH_REMATCH[0]}" | sort -c -t. -k1,1n -k2,2n -k3,3n
+        printf '%s\n' "$1" "${BASH_REMATCH[0]}" | sort -c -t. -k1,1n -k2,2n -k3,3n 2>/dev/null
 }
 
 need() { # ROW: calls $action with the programs and packages, if they are wanted and missing
@@ -163,6 +165,8 @@ unpack_from_debian() { # PROGRAMS DEBIAN CONDA
 complaint() { # PROGRAMS DEBIAN CONDA
     if [[ $1 == cargo* || $1 == rustup ]]; then
         echo "missing or too old: $1; install Rust $rust or later with rustup (https://rustup.rs), or run \`rustup update\`"
+    elif [[ $1 == python3 && " $groups " == *" python "* ]]; then
+        echo "the pinned Python packages need Python 3.11 to 3.15; put such a python3 on PATH${2:+ (on Debian: apt-get install $2)}"
     else
         echo "missing or too old: $1; put a current version on PATH${2:+ (on Debian: apt-get install $2)}"
     fi

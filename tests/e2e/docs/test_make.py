@@ -1,12 +1,16 @@
 """make and its scripts stop with a clear message where they can't work, and harm nothing."""
 
+import importlib.metadata
 import os
 import re
 import shutil
 import subprocess
+import tomllib
 from pathlib import Path
 
 import pytest
+from packaging.requirements import Requirement
+from packaging.utils import canonicalize_name
 from pages import ROOT
 
 MAKEFILES = ["Makefile", "tests/tests.mk", "tests/versions.mk"]
@@ -145,6 +149,69 @@ def test_a_mac_needs_a_rust_whose_libraries_it_can_load(
     assert re.findall(r"install Rust (\S+) or later", output) == ([needed] if needed else [])
     assert bool(status) == bool(needed)
     assert not (tmp_path / "fetched").exists()
+
+
+@pytest.mark.parametrize("macos", ["15.7", "26.1", "27.0"])
+def test_a_mac_that_has_its_tools_prints_nothing(tmp_path: Path, macos: str) -> None:
+    assert run(tmp_path, "make", "tools-rust", **on_a_mac(tmp_path, macos, "1.98.0")) == (0, "")
+
+
+@pytest.mark.parametrize("jdk", ["11", "11.0.29", "17", "17.0.15", "27"])
+def test_each_release_of_a_jdk_from_17_is_accepted(tmp_path: Path, jdk: str) -> None:
+    path = on_a_mac(tmp_path, "26.1", "1.98.0")
+    is_new = int(jdk[:2]) >= 17
+    script(tmp_path / "bin/mvn", "")
+    script(
+        tmp_path / "bin/javac",
+        f'[ "$1" != --release ] || [ "$2" -le {jdk[:2]} ] && echo javac {jdk}',
+    )
+    status, output = run(tmp_path, "make", "tools-java", **path)
+    assert (status == 0, "too old: java" not in output) == (is_new, is_new), output
+
+
+@pytest.mark.parametrize("python", ["3.11.0", "3.15.9", "3.16.0a1", "3.20.1"])
+def test_only_the_pinned_packages_limit_the_version_of_python(tmp_path: Path, python: str) -> None:
+    path = on_a_mac(tmp_path, "26.1", "1.98.0")
+    script(tmp_path / "bin/python3", f"echo Python {python}")
+    for program in ("node", "npm", "redis-server", "redis-cli", "mongod", "postgres"):
+        script(tmp_path / "bin" / program, "echo 26.0.0")
+    others = [f"tools-{group}" for group in ("rust", "node", "redis", "mongodb", "postgresql")]
+    assert run(tmp_path, "make", *others, **path) == (0, "")
+    fits = python.startswith(("3.11", "3.15"))
+    status, output = run(tmp_path, "make", "tools-python", **path)
+    assert (status == 0, "Python 3.11 to 3.15" not in output) == (fits, fits), output
+    assert not (tmp_path / "fetched").exists()
+
+
+def test_linux_fetches_a_python_that_fits_the_pins(tmp_path: Path) -> None:
+    path = on_a_mac(tmp_path, "", None)
+    script(tmp_path / "bin/uname", "echo Linux")
+    script(tmp_path / "bin/python3", "echo Python 3.16.0")
+    script(tmp_path / "package/bin/python3", "echo Python 3.11.0")
+    script(tmp_path / "bin/micromamba", 'cp -r package "$5"')
+    assert run(tmp_path, "make", "tools-python", **path)[0] == 0
+    assert run(tmp_path, "target/tools/bin/python3") == (0, "Python 3.11.0\n")
+    assert not (tmp_path / "fetched").exists()
+
+
+def test_the_constraints_pin_each_python_package_that_make_installs() -> None:
+    constraints = (ROOT / "tests/constraints.txt").read_text()
+    assert "://" not in constraints and "--hash" not in constraints
+    pinned = dict(re.findall(r"^([\w-]+)==(\S+)", constraints, re.MULTILINE))
+    project = tomllib.loads((ROOT / "bindings/python/pyproject.toml").read_text())["project"]
+    lines = (ROOT / "tests/requirements.txt").read_text().splitlines()
+    lines += project["optional-dependencies"]["test"]
+    needed = [Requirement(line) for line in lines if not line.startswith("#")]
+    for package in needed:
+        installed = importlib.metadata.distribution(package.name)
+        assert installed.version == pinned.get(canonicalize_name(package.name)), package
+        for each in map(Requirement, installed.requires or []):
+            applies = (
+                each.marker is None or each.marker.evaluate({"extra": extra})
+                for extra in ["", *package.extras]
+            )
+            if any(applies) and each not in needed:
+                needed.append(each)
 
 
 def test_a_step_is_announced_while_it_runs(tmp_path: Path) -> None:
