@@ -23,10 +23,9 @@ export PYTHONDONTWRITEBYTECODE := 1
 unexport CDPATH
 
 # The bindings are optimised and installed for users. For tests, `dev-%` overrides these three.
-# Users don't compile Java's tests, because a new warning there is an error.
 PROFILE := release
 PREFIX := target/install
-MVN_GOAL := install -Dmaven.test.skip
+MVN_GOAL := install
 
 LOCKED := $(if $(CI),--locked)
 BUILD := cargo build --profile $(PROFILE) $(LOCKED)
@@ -87,8 +86,9 @@ python: tools-rust .venv/.ready ## build the Python wheel below target/wheels, a
 node: tools-rust $(NODE_MODULES) ## build the Node binding: bindings/node is ready to require
 	cd bindings/node && npm run build $(if $(LOCKED),-- -- $(LOCKED))
 
+# Java's tests aren't even compiled here, because a new warning in them is an error.
 java: tools-rust tools-java ## build the jars, native library included, and install them in your local Maven repository
-	$(MVN) $(MVN_GOAL) -DskipTests -Dcargo.profile=$(PROFILE) $(LOCKED:%=-Dcargo.flags=%)
+	$(MVN) $(MVN_GOAL) -DskipTests -Dmaven.test.skip -Dcargo.profile=$(PROFILE) $(LOCKED:%=-Dcargo.flags=%)
 
 # The generator reads the library's symbols, so the library is only stripped afterwards.
 uniffi: tools-rust tools-java uniffi-generator ## build the Kotlin jar and install it in your local Maven repository

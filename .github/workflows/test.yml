@@ -39,7 +39,7 @@ jobs:
       - run: brew install redis
       - run: |
           python3 -m venv .venv
-          .venv/bin/pip install './bindings/python[test]' --config-settings=build-args='--profile=dev --locked'
+          .venv/bin/pip install -c tests/constraints.txt './bindings/python[test]' --config-settings=build-args='--profile=dev --locked'
           cargo build --locked -p fencelock-shared -p fencelock-testkit --bin testkit
       - name: The quick tier
         run: ../../target/debug/testkit run redis ../../.venv/bin/pytest

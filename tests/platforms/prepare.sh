@@ -52,7 +52,8 @@ host() {
     PATH=$tools/python3.14t/bin:$PATH bindings/packaging/build.sh host dev node java c cli python python3.14t
     # The runner of the Java tests needs their class path.
     make dev-java
-    mvn -B -ntp -q -f bindings/java -pl fencelock org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies \
+    mvn -B -ntp -q -f bindings/java -pl fencelock -Dcargo.skip test-compile \
+        org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies \
         -DincludeGroupIds=com.fasterxml.jackson.core,org.junit,org.opentest4j,org.apiguardian -DoutputDirectory="$tools/jars"
 }
 

@@ -166,7 +166,7 @@ complaint() { # PROGRAMS DEBIAN CONDA
     if [[ $1 == cargo* || $1 == rustup ]]; then
         echo "missing or too old: $1; install Rust $rust or later with rustup (https://rustup.rs), or run \`rustup update\`"
     elif [[ $1 == python3 && " $groups " == *" python "* ]]; then
-        echo "the pinned Python packages need Python 3.11 to 3.15; put such a python3 on PATH${2:+ (on Debian: apt-get install $2)}"
+        echo "the pinned Python packages need Python 3.11 to 3.15; put such a python3 on PATH, with its module venv${2:+ (on Debian: apt-get install $2)}"
     else
         echo "missing or too old: $1; put a current version on PATH${2:+ (on Debian: apt-get install $2)}"
     fi
