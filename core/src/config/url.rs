@@ -76,8 +76,8 @@ impl BackendUrl {
             }
         };
         let url = BackendUrl { scheme, url };
-        // Such a host begins with the login, and messages show hosts. A socket's path can have an @.
         let is_socket = |host: &str| host.starts_with("%2F") || host.starts_with("%2f");
+        // An encoded `@` makes the login a part of the host, and messages show hosts.
         if url.hosts().split(',').any(|host| host.contains("%40") && !is_socket(host)) {
             return Err(Error::invalid(
                 "the URL has %40 in a host; the @ before the host must not be encoded",
