@@ -160,9 +160,10 @@ lint-python: .venv/.ready
 lint-node: $(NODE_MODULES)
 	bindings/node/node_modules/.bin/biome check --error-on-warnings --config-path=bindings/node
 
+# With -q, Maven would fail without showing the warning.
 lint-java: tools-java
 	rm -rf bindings/java/{,*/}target/lint
-	$(MVN) -Plint compile javadoc:javadoc -DskipTests -Dcargo.skip
+	$(filter-out -q,$(MVN)) -Dorg.slf4j.simpleLogger.defaultLogLevel=warn -Plint compile javadoc:javadoc -DskipTests -Dcargo.skip
 	$(MVN) --non-recursive spotless:check
 
 lint-docs:
