@@ -208,20 +208,42 @@ async fn g7_close_ends_local_waits(fixture: Fixture) {
 
 async fn g5_the_readers_of_a_client_enter_before_a_later_writer_slow(fixture: Fixture) {
     let (client, other) = (fixture.client().await, fixture.client().await);
-    let Ok(shared) = client.lock_with("a", LockOptions::new().shared()) else {
-        return assert!(fixture.url.starts_with("redis-quorum:"));
-    };
-    // In a turn, the holder would pass the lock straight to the writer, which shares its client.
-    let exclusive = fair_lock(&other, "a");
-    let holder = exclusive.acquire().await.unwrap();
-    let readers = crowd(&shared, 100);
-    await_waiters(&other, "a", 100).await;
-    let writer = spawn_waiter(&other, &exclusive).await;
-    holder.release().await.unwrap();
-    let leases = expect_soon("all readers at once", join_all(readers)).await;
-    assert!(leases.iter().all(|lease| matches!(lease, Ok(Ok(_)))) && !writer.is_finished());
-    drop(leases);
-    let _lease = expect_soon("the writer", writer).await.unwrap();
+    // On a busy machine, a reader can miss its claim window, and then rightly queues again behind
+    // the writer. Such a round shows nothing, so the next name gets another.
+    for name in ["a", "b", "c", "d", "e"] {
+        let Ok(shared) = client.lock_with(name, LockOptions::new().shared()) else {
+            return assert!(fixture.url.starts_with("redis-quorum:"));
+        };
+        // In a turn, the holder would pass the lock straight to the writer, which shares its client.
+        let exclusive = fair_lock(&other, name);
+        let holder = exclusive.acquire().await.unwrap();
+        let mut readers = crowd(&shared, 100);
+        await_waiters(&other, name, 100).await;
+        let writer = spawn_waiter(&other, &exclusive).await;
+        let queue = async || other.inspect(name).await.unwrap().queue;
+        let last = queue().await.pop().unwrap().owner;
+        let released = Instant::now();
+        holder.release().await.unwrap();
+        let overtaken = wait_until("all readers at once", || async {
+            // Frequent inspections would slow the claims down.
+            tokio::time::sleep(ms(200)).await;
+            writer.is_finished() || queue().await.pop().is_some_and(|waiter| waiter.owner != last)
+        });
+        let leases = tokio::select! {
+            leases = join_all(&mut readers) => leases,
+            () = overtaken => {
+                assert!(released.elapsed() >= ms(1_000), "overtaken within the claim window");
+                readers.iter().for_each(JoinHandle::abort);
+                writer.abort();
+                continue;
+            }
+        };
+        assert!(leases.iter().all(|lease| matches!(lease, Ok(Ok(_)))) && !writer.is_finished());
+        drop(leases);
+        let _lease = expect_soon("the writer", writer).await.unwrap();
+        return;
+    }
+    panic!("the writer overtook a reader in each round");
 }
 
 async fn g4_400_readers_behind_a_writer_are_all_served_slow(fixture: Fixture) {
