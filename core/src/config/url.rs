@@ -78,7 +78,7 @@ impl BackendUrl {
         let url = BackendUrl { scheme, url };
         let is_socket = |host: &str| host.starts_with("%2F") || host.starts_with("%2f");
         // An encoded `@` makes the login a part of the host, and messages show hosts.
-        if url.hosts().split(',').any(|host| host.contains("%40") && !is_socket(host)) {
+        if url.hosts_to_check().any(|host| host.contains("%40") && !is_socket(host)) {
             return Err(Error::invalid(
                 "the URL has %40 in a host; the @ before the host must not be encoded",
             ));
@@ -209,6 +209,13 @@ impl BackendUrl {
         authority.rsplit('@').next().unwrap_or_default()
     }
 
+    /// Returns each host with its port. Unlike [`hosts`](Self::hosts), it doesn't stop at a `#`,
+    /// because MongoDB's driver doesn't, and a password may have one.
+    pub(crate) fn hosts_to_check(&self) -> impl Iterator<Item = &str> {
+        let hosts = self.split_login().and_then(|(_, rest)| rest.split(['/', '?']).next());
+        hosts.into_iter().flat_map(|hosts| hosts.split(','))
+    }
+
     /// Returns the rest of the URL after the scheme and its colon.
     pub(crate) fn without_scheme(&self) -> &str {
         self.url.split_once(':').map_or("", |(_, rest)| rest)
@@ -277,6 +284,7 @@ mod tests {
             "valkey-cluster://u%3Ahunter2%40a,b",
             "mongodb://u:hunter2%40%2Fa.sock",
             "mongodb://%2Fa.sock,u%3Ahunter2%40h",
+            "mongodb://u:a@hunter2#b%40h",
         ] {
             let error = BackendUrl::parse(url).unwrap_err().to_string();
             assert!(error.contains("must not be encoded") && !error.contains("hunter2"), "{error}");

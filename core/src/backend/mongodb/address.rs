@@ -192,9 +192,8 @@ pub(super) fn max_ordinary_requests(options: &ClientOptions) -> usize {
 
 /// Parses the URL, without I/O.
 fn parse_url(target: &BackendUrl, settings: &Settings) -> Result<ConnectionString> {
-    // Without an `@`, the driver would quote the login as a host and port. It doesn't stop at a `#`.
-    let hosts = target.split_login().and_then(|(_, rest)| rest.split(['/', '?']).next());
-    if hosts.is_some_and(|hosts| hosts.split(',').any(|host| ServerAddress::parse(host).is_err())) {
+    // Without an `@`, the driver would quote the login as a host and port.
+    if target.hosts_to_check().any(|host| ServerAddress::parse(host).is_err()) {
         return Err(Error::invalid(
             "the MongoDB URL has an invalid host or port, or lacks the @ before the host; \
              expected mongodb://user:password@host:27017,…/?replicaSet=NAME",
