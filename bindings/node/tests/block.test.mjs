@@ -210,6 +210,11 @@ export async function leave(lock, body) {
   await using lease = await lock.acquire()
   return await body(lease)
 }
+export async function leaveOrSkip(lock, body) {
+  await using lease = await lock.tryAcquire()
+  if (lease === null) return 'skipped'
+  return await body(lease)
+}
 export function leaveSync(lock, body) {
   using lease = lock.acquireSync()
   return body(lease)
@@ -248,6 +253,17 @@ onEach(BACKENDS, 'g7 `await using` and `using` release at the end', async (_, ur
   )
   assert.equal((await client.inspect(name)).state, 'free')
   assert.ok((await leaveClient(client)).closed)
+})
+
+test('g1 `await using` covers the work with `return await` and a check for null', async () => {
+  const { leaveOrSkip } = await compiledBlocks()
+  await using_('memory:', async (client) => {
+    const lock = client.lock('a')
+    await leaveOrSkip(lock, async (lease) => {
+      assert.equal(await leaveOrSkip(lock, () => 'entered'), 'skipped')
+      assert.ok(lease.held)
+    })
+  })
 })
 
 test('g2 `await using` reports a loss together with the error of the block', async () => {

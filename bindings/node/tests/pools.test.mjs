@@ -1,7 +1,9 @@
 // Tests of the pools of pg and mysql2 as targets, and of the fence's cost.
 
 import assert from 'node:assert/strict'
+import { AsyncResource } from 'node:async_hooks'
 import {
+  event,
   notEntered,
   onEachDatabase,
   openPool,
@@ -164,3 +166,39 @@ for (const kind of ['mariadb', 'mysql']) {
     })
   })
 }
+
+test('only a cart that sells in a loop stores nothing if an item is sold out', async (t) => {
+  const { pool, lock, sold } = await shop(t, 'postgresql')
+  const soldOut = () => Promise.reject(new Error('sold out'))
+  const inLoop = async (tx) => {
+    for (const sell of [() => tx.query(SELL), soldOut]) await sell()
+  }
+  await assert.rejects(lock.transaction(pool, inLoop), /sold out/)
+  assert.equal(await sold(), 0)
+
+  const price = event()
+  let lateSale
+  const atOnce = (tx) => {
+    lateSale = price.then(() => tx.query(SELL))
+    return Promise.all([lateSale, soldOut()])
+  }
+  await assert.rejects(lock.transaction(pool, atOnce), /sold out/)
+  price.resolve()
+  await lateSale
+  assert.equal(await sold(), 1)
+})
+
+test('only a bound callback keeps its sale if the request that runs it rolls back', async (t) => {
+  const { pool, client, lock, sold } = await shop(t, 'postgresql')
+  const sell = () => client.lock('other').transaction(pool, (tx) => tx.query(SELL))
+  async function soldAfterRunning(queued) {
+    const request = lock.transaction(pool, async () => {
+      await queued()
+      throw new Error('sold out')
+    })
+    await assert.rejects(request, /sold out/)
+    return sold()
+  }
+  assert.equal(await soldAfterRunning(sell), 0)
+  assert.equal(await soldAfterRunning(AsyncResource.bind(sell)), 1)
+})

@@ -158,6 +158,17 @@ def test_a_failure_inside_a_savepoint_leaves_the_block_fenced(lock: Lock, locks:
     assert stock() == 99
 
 
+@pytest.mark.parametrize("has_savepoint", [False, True])
+def test_only_a_savepoint_keeps_the_sale_after_a_caught_error_without_sql(
+    lock: Lock, has_savepoint: bool
+) -> None:
+    with atomic(lock):
+        sell()
+        with pytest.raises(ValueError), transaction.atomic() if has_savepoint else nullcontext():
+            Product.objects.create(stock="many")
+    assert stock() == (99 if has_savepoint else 100)
+
+
 def test_g11_a_raw_commit_at_the_end_is_a_success(lock: Lock) -> None:
     with atomic(lock):
         sell()

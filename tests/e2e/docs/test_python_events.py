@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import Any
+from urllib.parse import urlsplit
 
 import fencelock
 import pages
@@ -129,6 +130,24 @@ def test_g1_the_replacement_of_a_lock_in_djangos_cache_shares_its_key(
         server.lock(cache.make_key("import"), timeout=300),
     ):
         assert eval(new, {"client": client, "cache": cache}).try_acquire() is None
+
+
+@pytest.mark.parametrize(("database", "stays_held"), [(0, False), (1, True)])
+def test_only_a_lock_in_another_database_survives_clearing_djangos_cache(
+    database: int, stays_held: bool
+) -> None:
+    """Django's own backend sends FLUSHDB, as django-redis does."""
+    from django.core.cache.backends.redis import RedisCache
+
+    with (
+        own_server("redis") as (url, _),
+        fencelock.connect(f"redis://{urlsplit(url).netloc}/{database}", prefix="") as client,
+    ):
+        cache = RedisCache(url, {})
+        lock = client.lock(cache.make_key("import"))
+        with suppress(fencelock.LockLost), lock:
+            cache.clear()
+            assert lock.locked() == stays_held
 
 
 def test_work_that_renews_by_itself_has_no_limit_but_frees_the_lock_if_it_hangs(

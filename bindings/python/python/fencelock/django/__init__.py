@@ -52,8 +52,9 @@ def atomic(
             works as in ``Lock.transaction``. Django's pool keeps its own limit.
         evict_stale: Ends the database session of an earlier holder that has lost the lock.
 
-    Raises the errors of ``Lock.transaction``, and Unfenced if the body has caught a database error
-    after which Django would silently roll back.
+    Raises the errors of ``Lock.transaction``, and Unfenced if the body has caught the error of a
+    failed SQL statement, after which Django rolls back. Other caught errors, such as a ValueError
+    in ``create()``, can roll back silently, so put Django's ``atomic`` around such a call.
     """
     from ..fence.django import DjangoTarget
     from ..fence.transaction import Transaction

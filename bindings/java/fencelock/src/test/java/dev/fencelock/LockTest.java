@@ -12,6 +12,8 @@ import java.util.concurrent.Callable;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.concurrent.locks.ReadWriteLock;
@@ -55,6 +57,23 @@ class LockTest extends TwoClients {
         assertFalse(lock.isHeldByCurrentThread());
         assertFree();
         assertThrows(IllegalMonitorStateException.class, lock::unlock);
+    }
+
+    /** In a fork-join pool, {@code join} could run the rival on the holder's thread. */
+    @Test
+    void g1ATaskOfAPlainExecutorExcludesOthersWhileItJoins() throws Exception {
+        NamedLock lock = open("memory");
+        ExecutorService pool = Executors.newFixedThreadPool(2);
+        Callable<Boolean> admitsRival = () -> {
+            try (RustLock held = lock.acquire()) {
+                return CompletableFuture.supplyAsync(lock::tryLock, pool).join();
+            }
+        };
+        try {
+            assertFalse(pool.submit(admitsRival).get());
+        } finally {
+            pool.shutdown();
+        }
     }
 
     /** The leases of a turn share an owner id. A busy machine can miss a turn, so the test retries. */

@@ -79,6 +79,18 @@ class PermitTest extends TwoClients {
     }
 
     @Test
+    void g1AcquireAsyncDoesNotReenterALimitOfOne() throws Exception {
+        open("memory");
+        NamedLock slot = client.lock("a", LockOptions.defaults().limit(1));
+        RustLock first = slot.acquireAsync().join();
+        CompletableFuture<RustLock> second = slot.acquireAsync();
+        Support.awaitQueued(client, "a", 1);
+        assertFalse(second.isDone());
+        first.close();
+        second.join().close();
+    }
+
+    @Test
     void readersAndALimitOfOneReenter() {
         open("memory");
         for (LockOptions options :
