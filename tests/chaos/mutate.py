@@ -105,7 +105,10 @@ def read_quick_seeds() -> set[int]:
 
 def copy_work_tree() -> None:
     """Updates the copy. Unchanged files keep their modification time, so that builds are short."""
-    git = ["git", "ls-files", "-coz", "--exclude-standard"]
+    # The sources may have no repository, or that of another user.
+    empty = str(COPY.with_name("empty.git"))
+    subprocess.run(["git", "init", "--quiet", "--bare", empty], check=True)
+    git = ["git", "--git-dir", empty, "--work-tree", ".", "ls-files", "-coz", "--exclude-standard"]
     listed = subprocess.run(git, cwd=ROOT, capture_output=True, text=True, check=True).stdout
     names = {name for name in listed.split("\0") if (ROOT / name).is_file()}
     for name in names:

@@ -186,7 +186,9 @@ def install_java(platform: Platform, folder: Path) -> Words:
 def install_c(platform: Platform, is_static: bool, folder: Path) -> Words:
     prefix = unpack(f"fencelock-c-*-{platform.archive}.tar.gz", folder)
     config = ["pkg-config", "--cflags", "--libs", *["--static"] * is_static]
-    flags = subprocess.check_output([*config, prefix / "lib/pkgconfig/fencelock.pc"], text=True)
+    # The path is relative, because pkg-config would escape a folder's name that isn't ASCII.
+    file = prefix.relative_to(folder) / "lib/pkgconfig/fencelock.pc"
+    flags = subprocess.check_output([*config, file], cwd=folder, text=True)
     if is_static:
         flags = flags.replace("-lfencelock", str(prefix / "lib/libfencelock.a"))
     if not platform.is_windows:

@@ -17,7 +17,7 @@ PAGES = [*(ROOT / "core" / "docs").rglob("*.md"), ROOT / "tests" / "README.md"]
 def main(section: str) -> None:
     table = sys.stdin.read().strip()
     git = ["git", "-C", str(ROOT), "describe", "--always", "--exclude=*"]
-    commit = subprocess.run(git, check=True, capture_output=True, text=True).stdout.strip()
+    commit = subprocess.run(git, capture_output=True, text=True).stdout.strip() or "unknown"
     date = f"{datetime.date.today():%-d %B %Y}"
     about = f"Measured on {date}, on {os.cpu_count()} cores, at commit `{commit}`."
     start, end = f"<!-- {section} -->\n", f"<!-- end of {section} -->\n"

@@ -8,6 +8,7 @@ import subprocess
 import tomllib
 from pathlib import Path
 
+import pages
 import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
@@ -167,6 +168,51 @@ def test_each_release_of_a_jdk_from_17_is_accepted(tmp_path: Path, jdk: str) -> 
     )
     status, output = run(tmp_path, "make", "tools-java", **path)
     assert (status == 0, "too old: java" not in output) == (is_new, is_new), output
+
+
+@pytest.mark.parametrize("fits", [False, True])
+def test_maven_only_gets_a_java_home_that_can_build_the_jars(tmp_path: Path, fits: bool) -> None:
+    home = tmp_path / "my jdk"
+    script(home / "bin/javac", f"echo javac; exit {0 if fits else 2}")
+    folder = clone(tmp_path, tools='echo "$JAVA_HOME"')
+    assert run(folder, "make", "tools-java", JAVA_HOME=str(home))[1] == f"{home if fits else ''}\n"
+
+
+@pytest.mark.parametrize("maven", ["3.5.4", "3.6.2", "3.6.3", "3.10.0", "4.0.0"])
+def test_linux_replaces_an_old_maven_even_if_apt_keeps_it(tmp_path: Path, maven: str) -> None:
+    path = on_a_mac(tmp_path, "", None)
+    script(tmp_path / "bin/uname", "echo Linux")
+    script(tmp_path / "bin/mvn", f"echo Apache Maven {maven}")
+    script(tmp_path / "package/bin/mvn", "echo Apache Maven 3.9.0")
+    script(tmp_path / "bin/micromamba", 'cp -r package "$5"')
+    assert run(tmp_path, "make", "tools-java", **path)[0] == 0
+    assert (tmp_path / "target/tools/bin/mvn").exists() == (maven in ("3.5.4", "3.6.2"))
+
+
+def test_a_folder_whose_name_is_not_ascii_gets_a_locale_for_the_jvm(tmp_path: Path) -> None:
+    folder = clone(tmp_path / "下载", tools="locale charmap")
+    assert run(folder, "make", "tools-java", LC_ALL="C") == (0, "UTF-8\n")
+
+
+def test_the_users_url_reaches_the_demo_and_the_examples_but_no_test(tmp_path: Path) -> None:
+    folder = clone(tmp_path)
+    with (folder / "Makefile").open("a") as makefile:
+        makefile.write("one:\n\t@env >seen; echo 'test result: ok. 1 passed; 0 failed; 0 ignored;'")
+    for program in ("target/tools/bin/cargo", ".venv/bin/python"):
+        script(folder / program, 'echo "got $FENCELOCK_URL"')
+    exported = {"FENCELOCK_URL": "memory:", "FENCELOCK_PASSWORD": "secret", "FORCE_COLOR": "1"}
+    steps = ["SETUP=help", "BUILDS=help", "TESTS=one", "BUILT=yes"]
+    status, output = run(folder, "make", "demo", "test", "examples", *steps, **exported)
+    assert status == 0 and output.count("got memory:") == 2, output
+    assert not [name for name in exported if name in (folder / "seen").read_text()]
+
+
+def test_the_pages_are_found_without_git(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    shutil.copy(ROOT / ".gitignore", tmp_path)
+    for name in ("core/README.md", "target/README.md"):
+        script(tmp_path / name, "")
+    monkeypatch.setattr(pages, "ROOT", tmp_path)
+    assert pages.files("*.md") == ["core/README.md"]
 
 
 @pytest.mark.parametrize("python", ["3.11.0", "3.15.9", "3.16.0a1", "3.20.1"])

@@ -6,6 +6,7 @@ under the lock begins and ends. At TERM it closes its client, and its work then 
 """
 
 import os
+import shlex
 import subprocess
 import sys
 import time
@@ -33,13 +34,14 @@ LIMIT = 240
 def programs(tmp_path_factory: pytest.TempPathFactory) -> dict[str, list[str]]:
     """Returns the command of each language's program."""
     folder = tmp_path_factory.mktemp("peers")
-    flags = subprocess.run(
+    printed = subprocess.run(
         ["pkg-config", "--cflags", "--libs", "fencelock"],
         env=os.environ | {"PKG_CONFIG_PATH": str(INSTALLED / "lib" / "pkgconfig")},
         check=True,
         capture_output=True,
-        text=True,
-    ).stdout.split()
+    ).stdout
+    # pkg-config escapes each byte of a path that isn't ASCII.
+    flags = [flag.encode("latin-1") for flag in shlex.split(printed.decode("latin-1"))]
     built = [str(folder / "peer"), f"-Wl,-rpath,{INSTALLED / 'lib'}"]
     warnings = ["-std=c11", "-Wall", "-Wextra", "-Werror", "-pthread"]
     subprocess.run(["cc", *warnings, HERE / "peer.c", *flags, "-o", *built], check=True)
