@@ -2,10 +2,13 @@
 
 import asyncio
 import enum
+import functools
 import inspect
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Generator, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import asynccontextmanager, contextmanager
 from types import SimpleNamespace
+from typing import Any
 from unittest.mock import MagicMock
 
 import pytest
@@ -196,3 +199,55 @@ def test_skipping_hides_neither_a_timeout_of_the_body_nor_an_outage(
         for timeout in None, 0.05:
             with pytest.raises(fencelock.Unavailable):
                 job(gone.lock("a", timeout=timeout), list, is_async)(1)
+
+
+def passing_on(function: Any) -> Any:
+    return functools.wraps(function)(lambda: function())
+
+
+def passing_on_async(function: Any) -> Any:
+    @functools.wraps(function)
+    async def wrapper() -> Any:
+        return function()
+
+    return wrapper
+
+
+def test_g1_a_wrapped_generator_is_rejected_unless_it_runs_under_the_lock(local: Client) -> None:
+    def rows() -> Generator[list[str]]:
+        yield held(local)
+
+    async def rows_async() -> AsyncGenerator[list[str]]:
+        yield held(local)
+
+    lock = local.lock("a")
+    decorators: list[Any] = [lock, lock.skip_if_locked, lock.transaction(MagicMock())]
+    managers = contextmanager(rows), asynccontextmanager(rows_async)
+    for decorate in decorators:
+        for function in *managers, *map(passing_on, [rows, rows_async, *managers]):
+            with pytest.raises(TypeError, match="generator"):
+                decorate(function)()
+        with pytest.raises(TypeError, match="generator"):
+            asyncio.run(decorate(passing_on_async(rows))())
+        assert not lock.locked()
+        assert decorate(functools.wraps(rows)(lambda: list(rows())))() == [["a"]]
+    assert list(lock(lambda: (name for name in held(local)))()) == ["a"]
+
+
+@pytest.mark.parametrize("field", ["{what}", "{what!r}"])
+@pytest.mark.parametrize(
+    "what", [{"eu"}, frozenset(), {"a": 1}, {"a": 1}.keys(), {"a": 1}.values(), [(1, {"eu"})]]
+)
+def test_g1_a_set_or_dict_is_no_name(local: Client, field: str, what: object) -> None:
+    with pytest.raises(fencelock.InvalidArgument, match="sorted list"):
+        local.lock(field)(lambda what: pytest.fail("it ran"))(what)
+    assert not held(local)
+
+
+def test_a_list_and_a_dict_with_its_own_text_are_names(local: Client) -> None:
+    class Order(dict[str, int]):
+        def __str__(self) -> str:
+            return f"order-{self['id']}"
+
+    sync = local.lock("{what}")(lambda what: held(local))
+    assert (sync(sorted({2, 1})), sync(Order(id=7))) == (["[1, 2]"], ["order-7"])

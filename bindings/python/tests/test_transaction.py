@@ -7,9 +7,9 @@ import os
 import pickle
 import signal
 import sqlite3
-from collections.abc import Callable, Iterator
+from collections.abc import AsyncGenerator, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, suppress
+from contextlib import asynccontextmanager, closing, suppress
 from pathlib import Path
 from typing import Any
 from unittest import mock
@@ -484,3 +484,54 @@ def test_g7_a_signal_handler_may_raise_at_any_moment(
         signal.setitimer(signal.ITIMER_REAL, 0)
         signal.signal(signal.SIGALRM, previous)
         gc.collect()  # while the warnings about interrupted coroutines are ignored
+
+
+@pytest.mark.parametrize("has_helper", [False, True])
+def test_g11_a_break_out_of_an_asynchronous_generator_rolls_back_before_the_release(
+    client: Client, name: str, store: Store, dsn: str, has_helper: bool
+) -> None:
+    lock, ended, was_locked = client.lock(name), asyncio.Event(), list[bool]()
+
+    class Watched(psycopg.AsyncConnection[Any]):
+        async def rollback(self) -> None:
+            await super().rollback()
+            was_locked.append(await lock.locked_async())
+
+    @asynccontextmanager
+    async def helper(db: Watched) -> AsyncGenerator[None]:
+        async with lock.transaction(db):
+            yield
+
+    async def sales(db: Watched) -> AsyncGenerator[object]:
+        try:
+            async with helper(db) if has_helper else lock.transaction(db):
+                yield await db.execute(SELL)
+        finally:
+            ended.set()
+
+    async def main() -> None:
+        async with await Watched.connect(dsn) as db:  # commits at its end
+            async for _ in sales(db):
+                break
+            await ended.wait()
+
+    asyncio.run(main())
+    assert (store.run(STOCK), was_locked, lock.locked()) == (100, [True], False)
+
+
+def test_a_collected_task_releases_without_waiting(client: Client, name: str) -> None:
+    async def work(entered: asyncio.Future[fencelock.Lease]) -> None:
+        async with client.lock(name).transaction(mock.MagicMock()):
+            entered.set_result(fencelock.current_lease())
+            await asyncio.Future()
+
+    async def main() -> None:
+        entered: asyncio.Future[fencelock.Lease] = asyncio.Future()
+        task = asyncio.create_task(coroutine := work(entered))
+        lease = await entered
+        coroutine.close()  # as the collector does; it raises if the block awaits
+        assert not lease.held
+        task.cancel()
+        await asyncio.gather(task, return_exceptions=True)
+
+    asyncio.run(main())

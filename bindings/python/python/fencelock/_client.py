@@ -196,6 +196,10 @@ class Client:
         exclusive one, and gets InvalidArgument. With a ``limit``, the owner re-enters its one
         permit, so use ``lock`` if you hand permits to workers.
 
+        A pool's thread serves other requests while a block waits at a ``yield``, so use ``lock``
+        there. If only blocks outside the caller's ``contextvars`` context hold the owner's lease,
+        ``acquire`` raises InvalidArgument and ``try_acquire`` returns None, unless it is shared.
+
         After a loss, releasing a hold raises LockLost. So does an acquire, until the lease's blocks
         have ended and the owner has seen the loss, for example through ``held`` or a LockLost.
         With ``renew=False``, the owner can always acquire the lock again.

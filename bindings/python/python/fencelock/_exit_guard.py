@@ -1,55 +1,113 @@
-"""Ends a block in every case, even if a signal handler raises before ``__exit__`` runs."""
+"""Connects the end of a block with its start. Only this module knows how Python runs a block.
 
+Python tells ``__exit__`` nothing about the ``__enter__`` that it belongs to. The current thread or
+task doesn't show that either, because generators end in any order and on any thread of a pool.
+
+But ``with``, ``async with`` and the exit stacks all look up the exit method just before they enter,
+and keep the result until the block ends. So each lookup returns a new ``ExitGuard``, which the
+entry then claims and gives its lease. Code that calls both methods by hand only looks up the exit
+method at the end, so its guard carries nothing.
+
+A ``with`` statement also drops its guard at every end of the block, even if a signal handler raises
+before ``__exit__`` runs, so that drop cleans up. A stack's drop doesn't, because the block
+continues after ``pop_all``.
+"""
+
+import asyncio
 import functools
+import inspect
+import sys
 import threading
+import traceback
 import weakref
 from collections.abc import Callable
+from contextlib import AsyncExitStack, ExitStack
+from types import FrameType
 from typing import Any, TypeVar, cast
 
-Method = TypeVar("Method", bound=Callable[..., None])
+from ._caller import current_owner
+
+Method = TypeVar("Method", bound=Callable[..., Any])
+
+_STACK_ENTRIES = ExitStack.enter_context.__code__, AsyncExitStack.enter_async_context.__code__
 
 
-class ExitGuard(functools.partial[None]):
-    """The ``__exit__`` of one ``with`` statement.
+class ExitGuard(functools.partial[Any]):
+    """The exit method of one block. It is a ``partial``, so that no traceback keeps it alive."""
 
-    The statement looks up this object before it enters, and drops it at every end of the block. A
-    signal handler can't prevent that drop. No traceback refers to this object, because it is a
-    ``partial`` and not a Python function.
-    """
-
+    owner_id = id(None)
+    is_in_stack = False
     when_dropped: Callable[[], None] | None = None
 
+    def carry(self, entered: object) -> None:
+        """Passes a value to the exit method, as its argument ``entered``."""
+        self.keywords["entered"] = entered
+
     def __del__(self) -> None:
-        if self.when_dropped is not None:
+        if self.when_dropped is not None and not self.is_in_stack:
             self.when_dropped()
 
 
 class _ExitDescriptor:
-    def __init__(self, method: Callable[..., None]) -> None:
-        self._method = method
+    def __init__(self, method: Callable[..., Any], carries: bool) -> None:
+        self.__func__ = method  # `mock.patch` recognises an `async def` through this name
+        self._carries = carries
 
-    def __get__(self, block: object, _: type) -> Callable[..., None]:
-        if block is None:
-            return self._method
-        found = ExitGuard(self._method, block)
-        _thread.latest = weakref.ref(found)
-        return found
+    def __get__(self, manager: object, _: type | None = None) -> Callable[..., Any]:
+        if manager is not None:
+            guard = ExitGuard(self.__func__, manager)
+        elif self._carries and _is_stack(sys._getframe().f_back):
+            guard = ExitGuard(self.__func__)  # before Python 3.15, a stack asks the class
+        else:
+            return self.__func__
+        if self._carries:
+            guard.owner_id = id(current_owner())
+        # A list, because a signal handler may run a whole block between a lookup and its entry.
+        unclaimed = vars(_thread).setdefault("unclaimed", [])
+        unclaimed.append(weakref.ref(guard, unclaimed.remove))
+        return guard
 
 
 _thread = threading.local()
 
 
+def _is_stack(caller: FrameType | None) -> bool:
+    return caller is not None and caller.f_code in _STACK_ENTRIES
+
+
 def guarded_exit(method: Method) -> Method:
-    """Makes each lookup of ``__exit__`` return a new ``ExitGuard``."""
-    return cast(Method, _ExitDescriptor(method))
+    """Guards the exit method of a lease, which has only one block and so nothing to carry."""
+    return cast(Method, _ExitDescriptor(method, carries=False))
 
 
-def pending_exit(block: object) -> ExitGuard | None:
-    """Returns the ``ExitGuard`` of the ``with`` statement that enters this block now.
+def carrying_exit(method: Method) -> Method:
+    """Guards an exit method that several blocks share, and that takes the argument ``entered``."""
+    return cast(Method, _ExitDescriptor(method, carries=True))
 
-    Returns None if ``__enter__`` was called by hand. Call this first, because a wait may run other
-    ``with`` statements.
+
+def claim_exit(manager: object, owner: object = None) -> ExitGuard | None:
+    """Returns the guard of the block that is being entered, or None for an entry by hand.
+
+    Call it directly from the entry method, before any wait. For a ``carrying_exit``, pass the
+    current owner, because another task may keep a guard for a block that it has entered by hand.
     """
-    latest: Callable[[], Any] = vars(_thread).pop("latest", lambda: None)
-    found: ExitGuard | None = latest()
-    return found if found is not None and found.args[0] is block else None
+    unclaimed: list[weakref.ref[ExitGuard]] = getattr(_thread, "unclaimed", [])
+    for latest in unclaimed[-1:]:
+        guard = latest()
+        if guard is not None and guard.args in ((manager,), ()) and guard.owner_id == id(owner):
+            unclaimed.remove(latest)
+            guard.is_in_stack = not guard.args or _is_stack(sys._getframe(1).f_back)
+            return guard
+    return None
+
+
+def may_await(error: BaseException | None) -> bool:
+    """Returns False if ``error`` closes a coroutine, as it does when Python collects a task.
+
+    An asynchronous generator also gets GeneratorExit, after a ``break``, but it may still await.
+    """
+    if not isinstance(error, GeneratorExit):
+        return True
+    frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
+    closes_generator = frames and frames[-1].f_code.co_flags & inspect.CO_ASYNC_GENERATOR
+    return bool(closes_generator and asyncio._get_running_loop())

@@ -1,5 +1,6 @@
 """The leases of a reentrant lock."""
 
+import math
 import weakref
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -36,13 +37,23 @@ class Hold(Lease):
         holds = self._owned.get(self.name, []).copy()
         return [hold for hold in holds if hold._native is self._native]
 
+    def _belongs_to_other_context(self) -> bool:
+        """Returns True if only blocks outside the caller's context hold this lease.
+
+        A pool's thread serves other requests while such a block is suspended. Readers are exempt,
+        because they don't exclude each other.
+        """
+        if self._limit == math.inf or not self._native.held:
+            return False
+        return all(hold._block and not hold._block.encloses_caller() for hold in self._open_holds())
+
     def _check_may_replace(self) -> None:
         """Raises LockLost if a new lease would hide the loss of this one from the outer code.
 
         An owner that has seen the loss may never release, so it can acquire the lock again. A block
         always releases, so the loss counts until the block ends.
         """
-        is_over = self._is_loss_seen and not any(hold._has_block for hold in self._open_holds())
+        is_over = self._is_loss_seen and not any(hold._is_entered for hold in self._open_holds())
         if self._is_lost() and not is_over:
             self.check()
 

@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from . import _native
 from ._aio import bridge, no_op, register_lease, run, run_uncancellable, running_loop
 from ._arguments import internal_init
-from ._enclosing import enter_block
+from ._enclosing import EnclosingBlock, enter_block
 from ._errors import Closed, FencelockError, Forked, LockLost, Unavailable
-from ._exit_guard import guarded_exit, pending_exit
+from ._exit_guard import claim_exit, guarded_exit
 from ._python310 import Self, add_note, cancelling, uncancel
 from ._transactional import Transactional
 from ._wait import wait
@@ -87,10 +87,10 @@ class Lease(Transactional):
         self._client = client
         self._limit = limit
         self._body: _CancelOnLoss | None = None
-        self._has_block = False
+        # The block that will release this lease, which may be that of a transaction.
+        self._block: EnclosingBlock | None = None
+        self._is_entered = False
         self._is_released = False
-        # The number of the owner's leases when `lock.release()` chose this one, else 0.
-        self._released_depth = 0
         self._native = native
         register_lease(self)
 
@@ -252,8 +252,8 @@ class Lease(Transactional):
         self._native.abandon()
 
     def _enter_block(self) -> None:
-        self._has_block = True
-        enter_block(self)
+        self._is_entered = True
+        self._block = enter_block(self)
 
     def _enter_task(self) -> None:
         """Makes the loss of the lease cancel the current task from now on."""
@@ -262,9 +262,8 @@ class Lease(Transactional):
 
     def __enter__(self) -> Self:
         try:
-            statement = pending_exit(self)
-            if statement is not None:
-                statement.when_dropped = self._release_if_held
+            if guard := claim_exit(self):
+                guard.when_dropped = self._release_if_held
             self.check()
             self._enter_block()
             return self
@@ -279,6 +278,9 @@ class Lease(Transactional):
         exc: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
+        self._end_block(exc)
+
+    def _end_block(self, exc: BaseException | None) -> None:
         try:
             self._release(ends_block=True)
         except FencelockError as error:

@@ -9,15 +9,16 @@ import math
 from collections.abc import Callable, Coroutine
 from datetime import timedelta
 from typing import Any, Literal, NoReturn, ParamSpec, TypeVar, overload
-from weakref import WeakKeyDictionary
+from weakref import WeakKeyDictionary, ref
 
 from . import _exit, _native
 from ._aio import run, used_by_running_loop
 from ._arguments import check_option_names, internal_init
 from ._caller import active_trace, current_owner, link
-from ._enclosing import check_no_self_wait
+from ._enclosing import EnclosingBlock, check_no_self_wait, released_blocks
 from ._errors import InvalidArgument, LockTimeout, NotOwner
-from ._exit_guard import guarded_exit, pending_exit
+from ._exit_guard import ExitGuard, carrying_exit, claim_exit
+from ._generators import defers_generator, is_generator
 from ._hold import DETACHED, Hold, Owned
 from ._info import LockInfo, from_json
 from ._lease import Lease, wait_for_lease, wait_for_lease_async
@@ -52,6 +53,9 @@ class Lock(Transactional):
     error, you get that error, with the loss attached. If the backend doesn't reply to the release,
     fencelock only logs a warning, and retries in the background until the deadline.
 
+    A block ends its own lease on any thread or task, also in an ``ExitStack``. But if you call
+    ``__exit__`` by hand, it ends the latest block of the current task or thread, or the only one.
+
     In an ``async with``, the loss of the lease cancels the task that runs the body, and the block
     raises ``LockLost``.
     """
@@ -73,8 +77,7 @@ class Lock(Transactional):
         # Reentrant locks share their client's table, so that two objects of one name agree.
         # A forgotten lease warns when its owner or this table is gone.
         self._leases = WeakKeyDictionary() if holds is None else holds
-        # The open blocks, each with the task or thread that entered it. Two threads that share a
-        # lock object must never release each other's lease.
+        # The open blocks, each with the task or thread that entered it.
         self._open: list[tuple[object, Lease]] = []
 
     @property
@@ -189,7 +192,7 @@ class Lock(Transactional):
         same errors, except LockTimeout.
         """
         owner = current_owner()
-        if self._is_upgrade(self._latest_hold(owner)):
+        if self._cannot_reenter(owner):
             return None
         return self._reenter(owner) or wait_for_lease(
             self._try_acquire_call(), lambda native: native and self._wrap(owner, native)
@@ -200,7 +203,7 @@ class Lock(Transactional):
         return self._try_acquire_async(current_owner(), None)
 
     async def _try_acquire_async(self, owner: object, busy: Result) -> Lease | Result:
-        if self._is_upgrade(self._latest_hold(owner)):
+        if self._cannot_reenter(owner):
             return busy
         if hold := self._reenter(owner):
             return hold
@@ -228,6 +231,7 @@ class Lock(Transactional):
             lease: Lease = Hold(native, self._client, self._limit, owner, owned)
         else:
             lease = Lease(native, self._client, self._limit)
+        lease._block = self._block_without_lease(owner)
         owned[self._name] = [*leases, lease]
         return lease
 
@@ -241,12 +245,19 @@ class Lock(Transactional):
                 f'lock "{self._name}": this task or thread would wait for itself, because it '
                 "already holds a lease that others can share; release that first"
             )
+        if outer._belongs_to_other_context():
+            raise InvalidArgument(
+                f'lock "{self._name}": this task or thread holds it for a block in another '
+                "context, such as another request's dependency. Use `client.lock` instead of "
+                "`client.rlock` for a block around a `yield`"
+            )
         if not outer._native.held:
             if self._options.get("renew", True):  # otherwise the owner may have let it expire
                 outer._check_may_replace()
             return None
         try:
             hold = Hold(outer._native, self._client, outer._limit, owner, outer._owned)
+            hold._block = self._block_without_lease(owner)
             outer._owned.setdefault(self._name, []).append(hold)
             return hold
         except BaseException:  # from a signal handler
@@ -254,8 +265,12 @@ class Lock(Transactional):
                 hold._release_if_held()
             raise
 
-    def _is_upgrade(self, hold: Hold | None) -> bool:
-        return hold is not None and hold._limit > self._limit and hold._native.held
+    def _is_upgrade(self, hold: Hold) -> bool:
+        return hold._limit > self._limit and hold._native.held
+
+    def _cannot_reenter(self, owner: object) -> bool:
+        hold = self._latest_hold(owner)
+        return hold is not None and (self._is_upgrade(hold) or hold._belongs_to_other_context())
 
     def _latest_hold(self, owner: object) -> Hold | None:
         holds = self._unreleased(owner) if self._is_reentrant else ()
@@ -270,9 +285,9 @@ class Lock(Transactional):
     def release(self) -> None:
         """Undoes the latest acquire of the current task or thread.
 
-        Any other caller gets NotOwner, a RuntimeError, and the lock stays held. To release from
-        another task or thread, keep the lease and call ``lease.release()``. The other errors are
-        those of ``Lease.release``.
+        A caller without a lease gets NotOwner, a RuntimeError, and the lock stays held. To release
+        from another task or thread, keep the lease and call ``lease.release()``. The other errors
+        are those of ``Lease.release``.
         """
         self._lease_to_release().release()
 
@@ -281,15 +296,34 @@ class Lock(Transactional):
         return self._lease_to_release().release_async()
 
     def _lease_to_release(self) -> Lease:
-        leases = self._unreleased(current_owner())
+        owner = current_owner()
+        leases = self._unreleased(owner)
         if not leases:
             raise NotOwner(
                 f'lock "{self._name}": it was already released, or its acquire failed. If another '
                 "task, thread or lock object acquired it, keep that lease, and call "
                 "`lease.release()` or `await lease.release_async()`"
             )
-        leases[-1]._released_depth = len(leases)
+        if block := leases[-1]._block:
+            block.released_by = self._key(owner)
+            block.make_innermost()
         return leases[-1]
+
+    def _block_without_lease(self, owner: object) -> EnclosingBlock | None:
+        """Returns the block that must end a new lease, unless that lease gets its own block.
+
+        A body may call ``lock.release()`` and then ``lock.acquire()``, as ``Condition.wait`` does.
+        """
+        for block in released_blocks():
+            if block.released_by == self._key(owner) and not self._lease_of(block, owner):
+                return block
+        return None
+
+    def _lease_of(self, block: EnclosingBlock, owner: object) -> Lease | None:
+        return next((each for each in self._unreleased(owner) if each._block is block), None)
+
+    def _key(self, owner: object) -> object:
+        return id(self._leases), id(owner), self._name
 
     def locked(self) -> bool:
         """Returns True unless the lock is free. The result may be out of date when you read it."""
@@ -312,6 +346,9 @@ class Lock(Transactional):
         The arguments of each call fill the name's fields, as in ``str.format``. Write ``{{`` and
         ``}}`` for literal braces. Only decorators fill fields. Decorating raises InvalidArgument if
         a field names no parameter, and TypeError for a generator.
+
+        A call raises InvalidArgument if a field is a set or dict, also inside a list or tuple. It
+        raises TypeError if a wrapper such as ``contextmanager`` would run its generator later.
         """
         return self._decorate(function, skips=False)
 
@@ -342,18 +379,22 @@ class Lock(Transactional):
         return lock._decorate(function, skips=True)
 
     def _decorate(self, function: Callable[..., Any], skips: bool) -> Callable[..., Any]:
-        if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
-            raise TypeError(
-                f'lock "{self._name}": a generator can\'t be decorated; use `with` inside it'
-            )
+        no_generator = f'lock "{self._name}": a generator can\'t be decorated; use `with` inside it'
+        if is_generator(function):
+            raise TypeError(no_generator)
         lock_for = self._for_calls_of(function)
+
+        def checked(result: object) -> object:
+            if defers_generator(function, result):
+                raise TypeError(no_generator)
+            return result
 
         @functools.wraps(function)
         def locked(*args: Any, **kwargs: Any) -> Any:
             lock, lease, result = lock_for(args, kwargs), None, None
             try:
                 with lock as lease:
-                    result = function(*args, **kwargs)
+                    result = checked(function(*args, **kwargs))
             except LockTimeout as error:
                 if lease is not None or not skips:
                     raise
@@ -371,7 +412,7 @@ class Lock(Transactional):
             lock, lease = lock_for(args, kwargs), None
             try:
                 async with lock as lease:
-                    return await function(*args, **kwargs)
+                    return checked(await function(*args, **kwargs))
             except LockTimeout as error:
                 if lease is not None or not skips:
                     raise
@@ -400,14 +441,14 @@ class Lock(Transactional):
         return hold._native if hold and hold._native.held else self._native
 
     def __enter__(self) -> Lease:
-        statement = pending_exit(self)
-        lease = None
+        owner, lease = current_owner(), None
+        guard = claim_exit(self, owner)
         try:
             lease = self.acquire()
             lease._enter_block()
-            if statement is not None:
-                statement.when_dropped = functools.partial(self._release_if_held, lease)
-            self._open.append((current_owner(), lease))
+            if guard is not None:
+                guard.when_dropped = functools.partial(self._release_if_held, lease)
+            self._add_block(owner, lease, guard)
             return lease
         except BaseException:
             # A signal handler raised before the body began, so the block was not entered.
@@ -415,26 +456,46 @@ class Lock(Transactional):
                 self._release_if_held(lease)
             raise
 
-    @guarded_exit
-    def __exit__(self, *exc_info: Any) -> None:
-        self._innermost().__exit__(*exc_info)
+    @carrying_exit
+    def __exit__(self, *exc_info: Any, entered: Lease | None = None) -> None:
+        self._remove_block(entered)._end_block(exc_info[1])
 
     async def __aenter__(self) -> Lease:
+        owner = current_owner()
+        guard = claim_exit(self, owner)
         lease = await self.acquire_async()
         try:
             lease._enter_task()
-            self._open.append((current_owner(), lease))
+            self._add_block(owner, lease, guard)
             return lease
         except BaseException:
             self._release_if_held(lease)
             raise
 
-    async def __aexit__(self, *exc_info: Any) -> None:
-        await self._innermost().__aexit__(*exc_info)
+    @carrying_exit
+    async def __aexit__(self, *exc_info: Any, entered: Lease | None = None) -> None:
+        await self._remove_block(entered).__aexit__(*exc_info)
 
-    def _innermost(self) -> Lease:
-        """Removes and returns the innermost block of the current task or thread."""
+    def _add_block(self, owner: object, lease: Lease, guard: ExitGuard | None) -> None:
+        assert lease._block is not None
+        lease._block.exit = ref(guard or lease)
+        if guard is not None:
+            guard.carry(lease)
+        self._open.append((owner, lease))
+
+    def _remove_block(self, entered: Lease | None) -> Lease:
+        """Removes the block that began with ``entered``, and returns the lease that it must end."""
         # Other threads may add and remove their blocks meanwhile.
+        found = [block for block in self._open.copy() if block[1] is entered]
+        owner, lease = found[0] if found else self._innermost()
+        self._open.remove((owner, lease))
+        block = lease._block
+        assert block is not None
+        block.exit = None
+        return (self._lease_of(block, owner) or lease) if block.released_by else lease
+
+    def _innermost(self) -> tuple[object, Lease]:
+        """Returns the block that an exit by hand ends, because such an exit carries no lease."""
         owner, open_blocks = current_owner(), self._open.copy()
         blocks = [block for block in open_blocks if block[0] == owner]
         if not blocks and len(open_blocks) == 1:
@@ -445,13 +506,7 @@ class Lock(Transactional):
                 f'lock "{self._name}": this block was entered in another task or thread; '
                 "use `with lock.acquire() as lease:` if a block moves between them"
             )
-        self._open.remove(blocks[-1])
-        owner, lease = blocks[-1]
-        # The body may have called `lock.release()` and `lock.acquire()`, as `Condition.wait` does.
-        depth = lease._released_depth
-        if depth and len(leases := self._unreleased(owner)) >= depth:
-            return leases[depth - 1]
-        return lease
+        return blocks[-1]
 
     def _release_if_held(self, lease: Lease) -> None:
         """Cleans up after a block, if a signal handler interrupted its end."""

@@ -3,7 +3,7 @@
 import inspect
 import re
 import string
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping, MappingView, Set
 from typing import Any
 
 from ._errors import InvalidArgument
@@ -46,4 +46,16 @@ class NameTemplate(string.Formatter):
                 f'lock "{self._name}": str() of this {type(value).__name__} contains a memory '
                 "address, which differs in each process. Name an attribute, as in {order.id}"
             )
+        has_own_text = conversion in (None, "s") and inspect.isfunction(value.__class__.__str__)
+        if _is_unordered(value) and not has_own_text:
+            raise InvalidArgument(
+                f'lock "{self._name}": the order of a set or dict can differ in each process. Pass '
+                "a sorted list, or name an item, as in {order[id]}"
+            )
         return converted
+
+
+def _is_unordered(value: object) -> bool:
+    if isinstance(value, list | tuple):
+        return any(map(_is_unordered, value))
+    return isinstance(value, Set | Mapping | MappingView)

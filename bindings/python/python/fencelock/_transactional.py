@@ -138,7 +138,8 @@ class Transactional:
         instead.
 
         A nested block on the same target never commits, and keeps its lock until the outermost
-        block ends. If it fails and you catch its error, the outermost block raises Unfenced.
+        block ends. If it rolls back, or fails and you catch its error, the outermost block raises
+        Unfenced.
 
         Entering raises the errors of ``acquire``, and TypeError for an unknown target. It raises
         LockLost if a newer holder has overtaken a lease or a joined transaction. Leaving raises

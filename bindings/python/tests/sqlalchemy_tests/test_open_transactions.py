@@ -5,7 +5,7 @@ from contextlib import closing, suppress
 from typing import Any
 
 import pytest
-from sqlalchemy import Engine, event, func, select, text, update
+from sqlalchemy import Engine, event, exc, func, select, text, update
 from sqlalchemy.orm import Session, sessionmaker
 
 from fencelock import Client, InvalidArgument, Lock, LockTimeout, Unfenced, current_lease
@@ -325,3 +325,26 @@ def test_the_same_name_in_a_nested_block_is_a_re_entry(
             inner.execute(SELL)
         assert db.stock() == 99
     assert db.stock() == 98
+
+
+@pytest.mark.parametrize("inner", ["", "/other"])
+@pytest.mark.parametrize("target", [sessionmaker, lambda engine: engine], ids=["session", "engine"])
+def test_g11_a_rollback_in_a_nested_block_fails_the_outer_block(
+    client: Client, lock: Lock, db: Database, joinable: Engine, inner: str, target: Any
+) -> None:
+    target = target(joinable)
+    with pytest.raises(Unfenced), lock.transaction(target) as handle:
+        handle.execute(SELL)
+        with suppress(Unfenced), client.lock(lock.name + inner).transaction(target):
+            handle.rollback()
+    assert db.stock() == 100
+
+
+def test_a_nested_block_may_roll_back_to_a_savepoint(
+    lock: Lock, db: Database, engine: Engine
+) -> None:
+    with lock.transaction(sessionmaker(engine)) as session:
+        session.execute(SELL)
+        with lock.transaction(session), suppress(exc.IntegrityError), session.begin_nested():
+            session.add(Product(id=1, stock=1))
+    assert db.stock() == 99

@@ -24,6 +24,7 @@ from .._errors import (
     LockTimeout,
     Unfenced,
 )
+from .._exit_guard import may_await
 from . import uncommitted
 from .connection import Connection, Retry, report_failure
 from .coroutines import maybe_await
@@ -152,6 +153,8 @@ class Block:
                 self.shared.holders.setdefault(name, self)
             if not self.is_reentry:
                 self.shared.enclosing.append(enter_block(self.lease))
+            for lease in self._acquired:
+                lease._block = self.shared.enclosing[-1]
             self.in_body = True
             _open.set((*open_blocks(), self))
             return self.target.value
@@ -258,6 +261,7 @@ class Block:
             if self._earlier_lease is None:
                 raise
             return self._earlier_lease
+        self._acquired[0]._block = None  # no other block may end it while the transaction begins
         return self._acquired[0]
 
     async def _begin(self) -> None:
@@ -373,7 +377,7 @@ class Block:
 
     async def end(self, error: BaseException | None) -> None:
         """Rolls back after an error, and releases. Call it again if it was interrupted."""
-        if isinstance(error, GeneratorExit) and self.target.is_async and not self.is_mine:
+        if self.target.is_async and not may_await(error) and not self.is_mine:
             self._leave()  # the task is being collected, so it can't wait
             return
         try:

@@ -13,7 +13,7 @@ from typing import Any
 from sqlalchemy import engine, event, exc, inspect, select, text
 from sqlalchemy.orm import Session
 
-from .._errors import InvalidArgument, Unsupported
+from .._errors import InvalidArgument, Unfenced, Unsupported
 from .._python310 import add_note
 from .block import Block, Start, open_blocks
 from .connection import Statement, WatchedConnection, is_autocommit
@@ -296,7 +296,16 @@ class SessionTarget(SqlalchemyTarget):
 
         def after_rollback(session: Session) -> None:
             nonlocal is_settled
-            is_settled |= not session.in_nested_transaction()
+            if session.in_nested_transaction():
+                return
+            is_settled = True
+            if len(shared.blocks) > 1:
+                failure = Unfenced(
+                    f'lock "{block.name}": the session rolled back in a nested block, which also '
+                    "undid the outer block's work. Put `session.begin_nested()` around a statement "
+                    "that may fail"
+                )
+                shared.fail(failure)
 
         def after_transaction_end(_: Session, transaction: Any) -> None:
             if transaction.parent is None:

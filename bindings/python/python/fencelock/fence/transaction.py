@@ -7,14 +7,16 @@ import functools
 import inspect
 from collections.abc import Callable
 from contextlib import suppress
-from types import FunctionType, TracebackType
+from types import AsyncGeneratorType, CoroutineType, FunctionType, GeneratorType, TracebackType
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, cast
 
 from .. import _native
 from .._aio import running_loop
 from .._arguments import internal_init
+from .._caller import current_owner
 from .._errors import InvalidArgument
-from .._exit_guard import guarded_exit, pending_exit
+from .._exit_guard import carrying_exit, claim_exit
+from .._generators import defers_generator, is_generator
 from .._wait import LOCK_TIMEOUT, Timeout, UseLockTimeout
 from .block import Block, Options, open_blocks
 from .coroutines import run_blocking
@@ -81,7 +83,7 @@ class Transaction(Generic[Value_co]):
 
         The arguments of each call fill the fields of a lock's name, such as ``{order_id}``.
         """
-        if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+        if is_generator(function):
             raise TypeError(f"{function} would run after the transaction; write a block in it")
         source_for = self._source._for_calls_of(function)
 
@@ -104,11 +106,12 @@ class Transaction(Generic[Value_co]):
         return cast(Callable[Arguments, Result], chosen)
 
     def __enter__(self) -> Value_co:
-        statement = pending_exit(self)
+        guard = claim_exit(self, current_owner())
         block = self._new_block(is_async=False)
         try:
-            if statement is not None:
-                statement.when_dropped = functools.partial(self._interrupt, block)
+            if guard is not None:
+                guard.carry(block)
+                guard.when_dropped = functools.partial(self._interrupt, block)
             self._blocks.append(block)
             value: Value_co = run_blocking(block.enter())
             return value
@@ -116,14 +119,16 @@ class Transaction(Generic[Value_co]):
             self._interrupt(block)
             raise
 
-    @guarded_exit
+    @carrying_exit
     def __exit__(
         self,
         exc_type: type[BaseException] | None,
         exc: BaseException | None,
         traceback: TracebackType | None,
+        *,
+        entered: Block | None = None,
     ) -> None:
-        block = self._innermost()
+        block = entered if entered in self._blocks else self._innermost()
         try:
             run_blocking(block.exit(exc))
         except BaseException:
@@ -132,19 +137,25 @@ class Transaction(Generic[Value_co]):
         self._blocks.remove(block)
 
     async def __aenter__(self) -> Value_co:
+        guard = claim_exit(self, current_owner())
         running_loop()
         block = self._new_block(is_async=True)
+        if guard is not None:
+            guard.carry(block)
         value: Value_co = await block.enter()
         self._blocks.append(block)
         return value
 
+    @carrying_exit
     async def __aexit__(
         self,
         exc_type: type[BaseException] | None,
         exc: BaseException | None,
         traceback: TracebackType | None,
+        *,
+        entered: Block | None = None,
     ) -> None:
-        block = self._innermost()
+        block = entered if entered in self._blocks else self._innermost()
         self._blocks.remove(block)
         await block.exit(exc)
 
@@ -154,6 +165,7 @@ class Transaction(Generic[Value_co]):
         return Block(self._source, target, self._options)
 
     def _innermost(self) -> Block:
+        """Returns the block of a caller that carries none, such as an exit by hand."""
         blocks = self._blocks.copy()
         # A framework may start a generator in one thread or task and end it in another.
         mine = [block for block in blocks if block.is_mine] or (blocks if len(blocks) == 1 else [])
@@ -175,9 +187,10 @@ class Transaction(Generic[Value_co]):
         return f"<fencelock.Transaction {self._source.name!r}>"
 
 
-def _check_result(function: object, result: Result) -> Result:
+def _check_result(function: Callable[..., object], result: Result) -> Result:
     """Rejects a result whose code would only run after the commit."""
-    if inspect.iscoroutine(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
+    is_lazy = isinstance(result, CoroutineType | GeneratorType | AsyncGeneratorType)
+    if is_lazy or defers_generator(function, result):
         if inspect.iscoroutine(result):
             result.close()
         raise TypeError(

@@ -1,0 +1,21 @@
+"""Recognises generators, whose body would only run after a decorator has released its lock."""
+
+import inspect
+from collections.abc import Callable
+from contextlib import AsyncContextDecorator, ContextDecorator
+from types import AsyncGeneratorType, GeneratorType
+
+_LAZY = GeneratorType, AsyncGeneratorType, ContextDecorator, AsyncContextDecorator
+
+
+def is_generator(function: Callable[..., object]) -> bool:
+    """Returns True for a ``def`` or ``async def`` with a ``yield``."""
+    return inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function)
+
+
+def defers_generator(function: Callable[..., object], result: object) -> bool:
+    """Returns True if a wrapper such as ``contextmanager`` has yet to run its generator.
+
+    Only the result shows that, because another wrapper may collect the items in a list.
+    """
+    return isinstance(result, _LAZY) and is_generator(inspect.unwrap(function, stop=is_generator))

@@ -1,0 +1,248 @@
+"""Blocks of one object overlap, and end in any order and on any thread or task."""
+
+import asyncio
+import itertools
+import random
+import sys
+from collections.abc import AsyncIterator, Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import AsyncExitStack, ExitStack, suppress
+from contextvars import Context
+from typing import Any
+from unittest import mock
+
+import pytest
+
+from fencelock import Client, InvalidArgument, Lease, Lock, LockLost, current_lease
+
+pytestmark = pytest.mark.parametrize("url", ["memory"], indirect=True)
+
+
+def lease_of(value: object) -> Lease:
+    return value if isinstance(value, Lease) else current_lease()
+
+
+def statement(manager: Any, body: Callable[[], object] = list) -> Iterator[Lease]:
+    with manager as value:
+        body()
+        yield lease_of(value)
+
+
+def stack(manager: Any, body: Callable[[], object] = list) -> Iterator[Lease]:
+    with ExitStack() as exits:
+        value = exits.enter_context(manager)
+        body()
+        yield lease_of(value)
+
+
+async def async_statement(manager: Any, body: Callable[[], object]) -> AsyncIterator[Lease]:
+    async with manager as value:
+        body()
+        yield lease_of(value)
+
+
+async def async_stack(manager: Any, body: Callable[[], object]) -> AsyncIterator[Lease]:
+    async with AsyncExitStack() as exits:
+        value = await exits.enter_async_context(manager)
+        body()
+        yield lease_of(value)
+
+
+class Worker:
+    """A thread and a task that advance any generator, as a framework's pool does."""
+
+    def __init__(self, thread: ThreadPoolExecutor) -> None:
+        self._thread = thread
+        self._jobs: asyncio.Queue[Any] = asyncio.Queue()
+        self._task = asyncio.create_task(self._serve())
+
+    async def _serve(self) -> None:
+        while True:
+            block, result = await self._jobs.get()
+            try:
+                result.set_result(await anext(block, None))
+            except Exception as error:
+                result.set_exception(error)
+
+    async def step(self, block: Any) -> Any:
+        if isinstance(block, Iterator):
+            return self._thread.submit(next, block, None).result()
+        result: asyncio.Future[Any] = asyncio.Future()
+        self._jobs.put_nowait((block, result))
+        return await result
+
+
+KINDS: dict[str, Callable[[Client], Lock]] = {
+    "readers": lambda client: client.lock("a", shared=True),
+    "reentrant readers": lambda client: client.rlock("a", shared=True),
+    "permits": lambda client: client.lock("a", limit=4),
+    "exclusive": lambda client: client.lock("a"),
+    "exclusive lock_all": lambda client: client.lock_all(["a", "b"]),
+    "exclusive transaction": lambda client: client.lock("a"),
+}
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_g6_each_block_ends_its_own_lease_and_no_other(client: Client, kind: str) -> None:
+    lock, is_fenced = KINDS[kind](client), "transaction" in kind
+    manager = lock.transaction(mock.MagicMock()) if is_fenced else lock
+    forms: list[Any] = [statement, stack, async_statement, async_stack]
+
+    async def history(seed: int, workers: list[Worker]) -> None:
+        chance = random.Random(seed)
+        is_early = [chance.random() < 0.25 for _ in range(4)]
+        blocks = [chance.choice(forms)(manager, lock.release if e else list) for e in is_early]
+        leases: dict[int, Lease] = {}
+        held, lost = set[int](), set[int]()
+        for number in chance.sample([0, 1, 2, 3] * 2, 8):
+            step = chance.choice(workers).step(blocks[number])
+            if number in leases:
+                with pytest.raises(LockLost) if number in lost and not is_fenced else ExitStack():
+                    await step
+                held.discard(number)
+            else:
+                if "exclusive" in kind and held:  # the new block succeeds one that is still open
+                    if isinstance(blocks[old := held.pop()], Iterator):
+                        lose(client, leases[old])
+                        lost.add(old)
+                    else:  # a loss would cancel the worker's task
+                        leases[old].release()
+                leases[number] = await step
+                held |= set() if is_early[number] else {number}
+            assert {n for n, lease in leases.items() if lease.held} == held, f"seed {seed}"
+
+    async def main() -> None:
+        with ThreadPoolExecutor(1) as first, ThreadPoolExecutor(1) as second:
+            workers = [Worker(first), Worker(second)]
+            for seed in range(100):
+                await history(seed, workers)
+
+    asyncio.run(main())
+
+
+def lose(client: Client, lease: Lease) -> None:
+    for name in lease.tokens:
+        client.force_release(name)
+    with suppress(LockLost):
+        lease.renew()
+
+
+@pytest.mark.parametrize("kind", ["lock", "lease", "transaction"])
+def test_g6_a_dropped_pop_all_releases_nothing(client: Client, kind: str) -> None:
+    def manager(name: str) -> Any:
+        lock = client.lock(name)
+        if kind == "lease":
+            return lock.acquire()
+        return lock if kind == "lock" else lock.transaction(mock.MagicMock())
+
+    async def main() -> None:
+        with ExitStack() as exits:
+            first = lease_of(exits.enter_context(manager("a")))
+            exits.pop_all()
+        async with AsyncExitStack() as async_exits:
+            second = lease_of(await async_exits.enter_async_context(manager("b")))
+            async_exits.pop_all()
+        assert first.held and second.held
+        first.release()
+        second.release()
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("successor", ["acquire", "transaction"])
+def test_g6_an_early_release_leaves_the_next_caller_of_the_thread_alone(
+    client: Client, successor: str
+) -> None:
+    lock = client.lock("a")
+    early, fenced = statement(lock, lock.release), statement(lock.transaction(mock.MagicMock()))
+    next(early)
+    lease = Context().run(lock.acquire) if successor == "acquire" else next(fenced)
+    list(early)
+    assert lease.held
+
+
+@pytest.mark.parametrize("order", list(itertools.permutations(range(3))))
+def test_g6_a_lease_that_a_body_acquires_again_ends_with_that_block(
+    client: Client, order: tuple[int, ...]
+) -> None:
+    def acquire_again() -> None:
+        lock.release()
+        with lock:
+            pass
+        again.append(lock.acquire())
+
+    lock, again = client.lock("a", limit=3), list[Lease]()
+    blocks = [statement(lock, body) for body in (list, lock.release, acquire_again)]
+    first, _, _ = map(next, blocks)
+    for ended, number in enumerate(order, 1):
+        list(blocks[number])
+        assert (first.held, again[0].held) == (0 in order[ended:], 2 in order[ended:])
+
+
+def test_g6_a_block_keeps_its_lease_if_a_signal_handler_locks_during_the_entry(
+    client: Client,
+) -> None:
+    def handler(*_: object) -> Any:
+        with client.lock("b"):
+            return handler
+
+    lock, usual = client.lock("a", shared=True), sys.gettrace()
+    first = statement(lock)
+    sys.settrace(handler)
+    try:
+        lease = next(first)
+    finally:
+        sys.settrace(usual)
+    with lock as second:
+        list(first)
+        assert (lease.held, second.held) == (False, True)
+
+
+def test_g6_an_exit_that_a_task_has_saved_never_gets_the_lease_of_another(client: Client) -> None:
+    async def main() -> None:
+        lock = client.lock("a", shared=True)
+        mine, leave = await lock.__aenter__(), lock.__aexit__
+        theirs = await asyncio.create_task(lock.__aenter__())
+        await leave(None, None, None)
+        assert (mine.held, theirs.held) == (False, True)
+        theirs.release()
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("form", [statement, stack])
+@pytest.mark.parametrize("kind", ["lock", "lease", "transaction", "acquired again"])
+def test_g1_an_rlock_is_not_re_entered_through_the_block_of_another_request(
+    client: Client, form: Any, kind: str
+) -> None:
+    def acquire_again() -> None:
+        lock.release()
+        lock.acquire()
+
+    async def main() -> None:
+        manager = lock.transaction(mock.MagicMock()) if kind == "transaction" else lock
+        body = acquire_again if kind == "acquired again" else list
+        request, block = Context(), form(lock.acquire() if kind == "lease" else manager, body)
+        request.run(next, block)
+        for intruder in lock, client.rlock("a", shared=True):
+            with pytest.raises(InvalidArgument, match=r'^lock "a": .*`client.lock`'):
+                intruder.acquire()
+            with pytest.raises(InvalidArgument, match=r"`client\.lock`"):
+                await intruder.acquire_async()
+            assert intruder.try_acquire() is await intruder.try_acquire_async() is None
+        request.copy().run(lock(lambda: None))
+        list(block)
+        assert not lock.locked()
+
+    lock = client.rlock("a")
+    asyncio.run(main())
+
+
+def test_the_readers_of_two_requests_share_an_rlock(client: Client) -> None:
+    lock = client.rlock("a", shared=True)
+    request = statement(lock)
+    Context().run(next, request)
+    with lock as lease:
+        list(request)
+        assert lease.held
+    assert not lock.locked()
