@@ -159,7 +159,9 @@ mod linux {
     impl ProcStat {
         /// Returns `None` for a zombie process.
         fn read(id: i32) -> Option<Self> {
-            let stat = fs::read_to_string(format!("/proc/{id}/stat")).ok()?;
+            let stat = fs::read(format!("/proc/{id}/stat")).ok()?;
+            // Linux cuts the name after 15 bytes, even inside a character.
+            let stat = String::from_utf8_lossy(&stat);
             // The fields start after the name, which is in brackets and may contain anything.
             let (_, fields) = stat.rsplit_once(')')?;
             let mut fields = fields.split_whitespace();

@@ -148,8 +148,8 @@ pub(crate) fn is_alive(pid: i32) -> bool {
 
 /// Returns the state of a process from /proc: T is stopped, Z has ended.
 pub(crate) fn state(pid: i32) -> Option<char> {
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    stat.rsplit_once(") ")?.1.chars().next()
+    let stat = std::fs::read(format!("/proc/{pid}/stat")).ok()?;
+    String::from_utf8_lossy(&stat).rsplit_once(") ")?.1.chars().next()
 }
 
 pub(crate) fn signal(pid: i32, signal: Signal) {

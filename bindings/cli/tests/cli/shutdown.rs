@@ -109,6 +109,13 @@ fn g13_a_worker_keeps_the_lock_after_term_has_ended_its_script() {
 }
 
 #[test]
+fn g13_a_worker_whose_name_is_not_utf8_keeps_the_lock() {
+    // Linux cuts the name of this link after 15 bytes, which is inside a character.
+    let renamed = r#"sh -c 'to=$2/db数据库备份; ln -s "$(command -v $0)" $to; exec $to "$@"'"#;
+    check_wind_down(renamed, signal, Signal::TERM, "TERM");
+}
+
+#[test]
 #[ignore = "slow: make test-cli"]
 fn g13_each_signal_reaches_a_worker_once_in_any_group_or_session_slow() {
     for (which, name) in
