@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use fencelock::{Client, ErrorKind, Lock, LockOptions};
+use fencelock::{Client, ErrorKind, Lease, Lock, LockOptions};
 use fencelock_testkit::proxy::{Direction, Fault, Proxy};
 use fencelock_testkit::redis::RedisServer;
 use fencelock_testkit::zookeeper::ZooKeeperServer;
@@ -11,7 +11,7 @@ use tokio::task::block_in_place;
 use tokio::time::sleep;
 
 use super::slow::mongodb_behind_proxy;
-use crate::common::{expect_soon, fair_lock, ms, spawn_waiter, wait_until};
+use crate::common::{expect_soon, fair_lock, lock, ms, spawn_waiter, wait_until};
 
 /// Starts an acquire of each lock at once, and returns their errors with the longest time of one.
 async fn burst(
@@ -88,6 +88,24 @@ async fn a_timeout_limits_the_wait_for_a_slow_redis() {
 async fn a_timeout_limits_the_wait_for_a_slow_mongodb() {
     let (_set, proxy, url) = mongodb_behind_proxy();
     check_overload(&url, &proxy, ms(10_000), &[Shape::Names, Shape::Readers, Shape::Permits]).await;
+}
+
+/// The pool of MongoDB's driver 3.9 drops only two cancelled requests a second, so it would need
+/// minutes to reach the next request.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_mongodb_client_recovers_from_a_backlog_of_cancelled_requests() {
+    let (set, _proxy, url) = mongodb_behind_proxy();
+    let client = Client::connect(&url).await.unwrap();
+    let locks: Vec<_> = (0..400).map(|n| lock(&client, &format!("job/{n}"), ms(600_000))).collect();
+    let leases = try_join_all(locks.iter().map(Lock::acquire)).await.unwrap();
+
+    set.members[0].freeze();
+    let renewals = try_join_all(leases.iter().map(Lease::renew));
+    assert!(tokio::time::timeout(ms(2_000), renewals).await.is_err());
+    set.members[0].thaw();
+
+    wait_until("a reply", || async { client.inspect("job/0").await.is_ok() }).await;
+    try_join_all(leases.iter().map(Lease::release)).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
