@@ -119,9 +119,8 @@ def test_tls_checks_the_certificate_and_its_name(
     )
 
 
-def test_g11_transactions_sell_once_and_reject_a_stale_holder(
-    host: Worker, redis_url: str, name: str
-) -> None:
+def new_shop() -> str:
+    """Creates a database with the fence table and 20 units, and returns its URL."""
     server, database = server_url("postgresql"), f"t_{uuid.uuid4().hex}"
     url = f"{server.rpartition('/')[0]}/{database}"
     with psycopg.connect(server, autocommit=True) as admin:
@@ -129,8 +128,28 @@ def test_g11_transactions_sell_once_and_reject_a_stale_holder(
     with psycopg.connect(url) as shop:
         shop.execute(_native.fence_table("postgresql"))
         shop.execute("CREATE TABLE product AS SELECT 20 AS stock")
-    sold, stale = host("transaction", redis_url, name, url)
+    return url
+
+
+def test_g11_transactions_sell_once_and_reject_a_stale_holder(
+    host: Worker, redis_url: str, name: str
+) -> None:
+    sold, stale = host("transaction", redis_url, name, new_shop())
     assert sold == 20 and stale.startswith("LOST"), stale
+
+
+def test_g11_a_hook_only_gets_the_lease_that_it_passes(
+    host: Worker, redis_url: str, name: str
+) -> None:
+    stale, lock, own = host("hook", redis_url, name, new_shop())
+    assert stale.startswith("LOST") and own == "ok", (stale, own)
+    assert lock.startswith("TIMEOUT") and "on that lease" in lock, lock
+
+
+def test_a_generator_is_rejected_and_leaves_no_lock(host: Worker) -> None:
+    errors, state = host("generator")
+    assert [error.split(":")[0] for error in errors] == ["INVALID_ARGUMENT"] * 2
+    assert state == "free"
 
 
 @pytest.mark.parametrize("runtime", ["node", "deno", "bun"])

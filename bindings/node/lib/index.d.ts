@@ -301,7 +301,8 @@ export class Lock {
   tryAcquire(): Promise<Lease | null>
 
   /**
-   * Runs `body` with the lock held, then releases the lock. Returns the result of `body`.
+   * Runs `body` with the lock held, then releases the lock. Returns the result of `body`, but
+   * rejects a generator with InvalidArgumentError, because its code would run without the lock.
    *
    * If the lease was lost, the call rejects with LockLostError, also if `body` threw an error that
    * has the loss among its causes, such as an AbortError from {@link Lease.signal}. After any other
@@ -316,7 +317,7 @@ export class Lock {
 
   /**
    * Runs a database transaction under the lock, and releases the lock after the commit. Returns the
-   * result of `body`.
+   * result of `body`, but rolls back and rejects with InvalidArgumentError for a generator.
    *
    * Other holders wait for your commit in the database, even if the lock expires first. Your
    * database needs a small table for that, which `fencelock fence postgresql` prints.
@@ -446,7 +447,7 @@ export class Lease implements AsyncDisposable, Disposable {
   /**
    * Runs a database transaction under this lease, which can run several. See {@link
    * Lock.transaction}. Inside a body that has this lease, the call re-enters, and joins the
-   * transaction on the same target.
+   * transaction on the same target. A commit hook must use this lease too, instead of the lock.
    *
    * Rejects with LockLostError, without writing anything, if another holder has fenced a
    * transaction since the lease began.

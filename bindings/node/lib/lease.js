@@ -1,12 +1,13 @@
 'use strict'
 
-const { inspect } = require('node:util')
+const { inspect, types } = require('node:util')
 const check = require('./arguments.js')
 const { bridge, call, callSync, completion, warn } = require('./calls.js')
 const {
   ClosedError,
   FencelockError,
   ForkedError,
+  InvalidArgumentError,
   LockLostError,
   UnavailableError,
 } = require('./errors.js')
@@ -23,7 +24,7 @@ class Lease {
   #loss
 
   static {
-    leaseSource = (lease) => lease.#source()
+    leaseSource = (lease, options) => lease.#source(options)
     releaseAfterBlock = (lease) => call(() => lease.#native.release(bridge(), false, true))
   }
 
@@ -89,9 +90,10 @@ class Lease {
     return require('./fence/index.js').transaction(this.#source(), target, body, options)
   }
 
-  #source() {
+  #source({ endsWithCall = false } = {}) {
     const source = {
       lease: this,
+      endsWithCall,
       native: this.#native,
       client: this.#client,
       names: Object.keys(this.tokens),
@@ -191,7 +193,7 @@ function releaseErrorToThrow(error) {
 async function using(lease, body) {
   let result
   try {
-    result = await body(lease)
+    result = checkResult(await body(lease), lease)
   } catch (thrown) {
     const error = errorOfBody(thrown, [lease])
     attachLoss(error, await releaseAtEnd(lease))
@@ -200,6 +202,15 @@ async function using(lease, body) {
   const error = await releaseAtEnd(lease)
   if (error !== undefined) throw error
   return result
+}
+
+/** Returns the result of a body, or throws for a synchronous or asynchronous generator. */
+function checkResult(result, lease) {
+  if (!types.isGeneratorObject(result)) return result
+  throw new InvalidArgumentError(
+    `lock ${JSON.stringify(lease.name)}: the body returned a generator, whose code would only ` +
+      'run after this call has ended. Loop over the generator inside the body',
+  )
 }
 
 /** The losses that `attachLoss` has made the cause of an error that they didn't cause. */
@@ -237,4 +248,4 @@ function attachLoss(thrown, loss) {
   }
 }
 
-module.exports = { Lease, errorOfBody, leaseSource, releaseOrWarn, using }
+module.exports = { Lease, checkResult, errorOfBody, leaseSource, releaseOrWarn, using }

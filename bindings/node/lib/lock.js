@@ -99,7 +99,8 @@ class Lock {
       names: this.#names,
       client: this.#client,
       native: this.#native,
-      acquire: async (timeout, signal) => leaseSource(await this.acquire({ timeout, signal })),
+      acquire: async (timeout, signal) =>
+        leaseSource(await this.acquire({ timeout, signal }), { endsWithCall: true }),
       // An error after the commit would make the caller repeat the transaction.
       release: ({ lease }) => releaseOrWarn(lease),
       subset: (names) => this.#client.lockAll(names, this.#options).#source(),

@@ -34,6 +34,21 @@ onEach(BACKENDS, 'g7 using releases and gives what the body gives', async (_, ur
   })
 })
 
+onEach(['memory'], 'using rejects a generator, but no other iterable', async (_, url, name) => {
+  await using_(url, async (client) => {
+    const lock = client.lock(name)
+    for (const rows of [function* () {}, async function* () {}]) {
+      for (const body of [rows, () => rows(), async () => rows()]) {
+        await assert.rejects(lock.using(body), { code: 'INVALID_ARGUMENT', message: /generator/ })
+        assert.equal((await client.inspect(name)).state, 'free')
+      }
+    }
+    for (const result of [null, [1], new Set([1]).values(), { next() {} }, new ReadableStream()]) {
+      assert.equal(await lock.using(() => result), result)
+    }
+  })
+})
+
 /** Does the same as `await using`, which Node 20 can't parse. */
 async function using_(url, body) {
   const client = await connect(url)

@@ -38,6 +38,23 @@ test('g11: work that outlives its body gets its own transaction', async (t) => {
   assert.equal(await later, 1)
 })
 
+test('g11: a body that returns a generator commits nothing', async (t) => {
+  const { pool, client, lock, sold } = await shop(t, 'postgresql')
+  const other = client.lock('b')
+  const forms = [
+    (body) => lock.transaction(pool, body),
+    (body) => lock.using(async (lease) => void (await lease.transaction(pool, body))),
+    (body) => lock.transaction(pool, async () => void (await other.transaction(pool, body))),
+  ]
+  for (const run of forms) {
+    for (const generate of [function* () {}, async function* () {}]) {
+      const body = (connection) => buy(connection).then(generate)
+      await assert.rejects(run(body), { code: 'INVALID_ARGUMENT', message: /generator/ })
+      assert.deepEqual([await sold(), await isFree(lock), await isFree(other)], [0, true, true])
+    }
+  }
+})
+
 onEachDatabase('concurrent nested calls take turns in the outer transaction', async (found) => {
   const { pool, lock, sold } = found
   await lock.transaction(pool, async (_, outer) => {

@@ -117,6 +117,39 @@ export const SCENARIOS = {
     return [sold.reduce((sum, count) => sum + count), stale]
   },
 
+  /** A commit hook tries a stale lease, the lock, and the lease of its transaction. */
+  hook: (url, name, database) =>
+    withClient(url, async (client) => {
+      const pool = new pg.Pool({ connectionString: database })
+      const lock = client.lock(name)
+      const stale = await lock.acquire()
+      await client.forceRelease(name)
+      const lease = await lock.acquire()
+      const seen = []
+      async function begin(work) {
+        const connection = await pool.connect()
+        await connection.query('BEGIN')
+        await work(connection)
+        await connection.query('COMMIT')
+        connection.release()
+        for (const source of [stale, lock, lease]) {
+          seen.push(await failure(() => source.transaction(pool, () => {})))
+        }
+      }
+      const execute = (connection, { text, values }) => connection.query(text, values)
+      await lease.transaction({ dialect: 'postgresql', begin, execute }, () => {})
+      await lease.release()
+      await pool.end()
+      return seen
+    }),
+
+  generator: () =>
+    withClient('memory:generator', async (client) => {
+      const bodies = [function* () {}, async function* () {}]
+      const use = (body) => failure(() => client.lock('a').using(body))
+      return [await Promise.all(bodies.map(use)), (await client.inspect('a')).state]
+    }),
+
   buy: (url, name, shop) =>
     withClient(url, async (client) => {
       const ask = async (body) => (await fetch(shop, { method: 'POST', body })).json()

@@ -6,7 +6,11 @@ const { InvalidArgumentError } = require('../errors.js')
 const { Block, runInScope } = require('./block.js')
 const { Retry, coreError, newFence, reportFailure } = require('./statements.js')
 const { newTransaction } = require('./transaction.js')
-const { Wait } = require('./wait.js')
+const { Wait, runWithLimit } = require('./wait.js')
+
+const HOOK_HINT =
+  'The call began during the commit of a lease.transaction that has this name. In a commit hook, ' +
+  'call lease.transaction on that lease'
 
 /** Runs the call in a new transaction. Begins again before the body if the core says so. */
 async function runInNewTransaction(call) {
@@ -58,8 +62,8 @@ class Attempt {
     signal?.throwIfAborted()
     const poolTimeout = fence.poolTimeout() ?? defaultPoolTimeout
     this.#wait.limit(poolTimeout, () => coreError(fence, 'poolTimeout'))
-    const scope = { enclosing, runInHook: (call, run) => this.#runInHook(call, run) }
-    const begun = runInScope(scope, () => adapter.begin((tx) => this.#work(tx)))
+    const runInHook = adapter.mayRunHooks && ((call, run) => this.#runInHook(call, run))
+    const begun = runInScope({ enclosing, runInHook }, () => adapter.begin((tx) => this.#work(tx)))
     try {
       const [end] = await this.#wait.until(Promise.allSettled([begun]))
       return await this.#result(end)
@@ -129,12 +133,21 @@ class Attempt {
     }
   }
 
-  /** Runs a commit hook's call under the lease that has its names, because `begin` awaits hooks. */
+  /**
+   * Runs a commit hook's call under the lease that has its names, because `begin` awaits hooks.
+   *
+   * Another request looks like a hook if a queue runs it here. So a call keeps its own lease, and
+   * never borrows a lease whose owner may have more transactions to run.
+   */
   #runInHook(call, run) {
     const { source, fence, evictStale } = call
     if (this.#isOver || !this.#transaction?.isFinishing) return run(call)
-    const held = this.#transaction.holding(source).find(({ lease }) => lease.held)
+    const isUsable = ({ lease }) => (source.lease ? lease === source.lease : lease.held)
+    const held = this.#transaction.holding(source).find(isUsable)
     if (held?.client !== source.client) return run(call)
+    if (!source.lease && !held.endsWithCall) {
+      return runWithLimit(call, run, () => !this.#isOver, HOOK_HINT)
+    }
     if (!source.names.every((name) => held.names.includes(name))) {
       const what = "the hook's transaction holds some of these names. Lock all in the outer call"
       throw new InvalidArgumentError(`${source.label}: ${what}`)

@@ -3,7 +3,7 @@
 // A block is one run of a body. A nested call finds its blocks through the asynchronous context.
 
 const { AsyncContext } = require('../context.js')
-const { errorOfBody } = require('../lease.js')
+const { checkResult, errorOfBody } = require('../lease.js')
 
 const scope = new AsyncContext()
 
@@ -27,9 +27,10 @@ class Block {
   /** Runs the body, and waits for the calls that join it. */
   async run() {
     const { body, enclosing } = this.#call
-    const work = () => body(this.transaction.tx, this.leases.at(-1))
+    const lease = this.leases.at(-1)
+    const work = () => body(this.transaction.tx, lease)
     try {
-      return await runInScope({ enclosing: [this, ...enclosing] }, work)
+      return checkResult(await runInScope({ enclosing: [this, ...enclosing] }, work), lease)
     } catch (error) {
       throw errorOfBody(error, this.leases)
     } finally {
@@ -55,7 +56,7 @@ class Block {
  * Returns the scope of the caller:
  *
  * - `enclosing` lists the running blocks around the caller, from the innermost one.
- * - `runInHook` is set if the caller is a hook that an adapter's `begin` runs.
+ * - `runInHook` is set if the caller may be a hook that an adapter's `begin` runs.
  */
 function currentScope() {
   const { enclosing = [], runInHook } = scope.get() ?? {}

@@ -9,6 +9,7 @@
 // - `acquire(timeout, signal)` resolves to the source of a lease, which the code calls `held`.
 // - `release(held)` releases that lease if the source has acquired it. It never rejects.
 // - Only a lease has `lease`, and only a lock has `subset(names)`.
+// - `held.endsWithCall` is true if the fence has acquired that lease, and so will release it.
 
 const check = require('../arguments.js')
 const { runInNewTransaction } = require('./attempt.js')

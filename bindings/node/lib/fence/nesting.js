@@ -5,21 +5,13 @@
 // A lock never re-enters, because an event handler or a timer looks the same as an awaited call.
 // Such a call gets its own transaction and waits for the lock, but not forever.
 
-const { addAbortListener } = require('node:events')
-const {
-  InvalidArgumentError,
-  LockTimeoutError,
-  UnfencedError,
-  fromNative,
-} = require('../errors.js')
+const { InvalidArgumentError, UnfencedError } = require('../errors.js')
 const { runInNewTransaction } = require('./attempt.js')
 const { Block } = require('./block.js')
 const { coreError, newFence, runProcedure } = require('./statements.js')
 const { shareName } = require('./transaction.js')
-const { Wait } = require('./wait.js')
+const { NESTED_TIMEOUT, Wait, runWithLimit, timedOut } = require('./wait.js')
 
-/** Milliseconds for which a call without a timeout waits for a body that may be awaiting it. */
-const NESTED_TIMEOUT = 5000
 const HINT =
   'The call began in the body of a transaction that has this name. To join that transaction, ' +
   "call lease.transaction on the body's lease, with the same target. To wait for the commit, " +
@@ -51,37 +43,12 @@ function reusableLeases(source, transaction) {
 }
 
 /** Runs the call in a new transaction, and limits its waits for the enclosing transactions. */
-async function runSeparately(call) {
-  const { source, fence, signal, enclosing } = call
-  let hasBegun = false
+function runSeparately(call) {
   const hasName = ({ transaction }) =>
-    !transaction.isFinishing && transaction.holding(source).length > 0
-  const isBlocked = () => !hasBegun && enclosing.some(hasName)
-
-  const abort = new AbortController()
-  const listener = signal && addAbortListener(signal, () => abort.abort(signal.reason))
-  const giveUpIfBlocked = () => {
-    if (isBlocked()) abort.abort(timedOut(source, `not acquired within ${NESTED_TIMEOUT / 1000} s`))
-  }
-  const timer = fence.timeLeft() === null ? setInterval(giveUpIfBlocked, NESTED_TIMEOUT) : undefined
-  try {
-    return await runInNewTransaction({
-      ...call,
-      signal: abort.signal,
-      // Two targets may share a pool, and the enclosing bodies may have all its connections.
-      defaultPoolTimeout: NESTED_TIMEOUT,
-      body(tx, lease) {
-        hasBegun = true
-        return call.body(tx, lease)
-      },
-    })
-  } catch (error) {
-    if (!(error instanceof LockTimeoutError && isBlocked())) throw error
-    throw Object.assign(new LockTimeoutError(`${error.message}. ${HINT}`), error)
-  } finally {
-    clearInterval(timer)
-    listener?.[Symbol.dispose]()
-  }
+    !transaction.isFinishing && transaction.holding(call.source).length > 0
+  // Two targets may share a pool, and the enclosing bodies may have all its connections.
+  const separate = { ...call, defaultPoolTimeout: NESTED_TIMEOUT }
+  return runWithLimit(separate, runInNewTransaction, () => call.enclosing.some(hasName), HINT)
 }
 
 /** Runs the call in the transaction of an enclosing block. */
@@ -162,10 +129,6 @@ async function writeJoined(call, transaction, held) {
     throw timedOut(held, what)
   }
   return fence
-}
-
-function timedOut({ label }, what) {
-  return fromNative({ code: 'TIMEOUT', message: `${label}: ${what}` })
 }
 
 module.exports = { runNested }

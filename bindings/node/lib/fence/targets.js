@@ -62,6 +62,7 @@ const mysql2 = {
  *
  * - `key` is equal for two calls that can share a transaction.
  * - `start` tells the core if it can trust `begin`.
+ * - `mayRunHooks` is true if `begin` is the user's code.
  */
 function adapterFor(target, isolation) {
   if (typeof target?.dialect === 'string') return userAdapter(target, isolation)
@@ -91,6 +92,7 @@ function userAdapter(target, isolation) {
   return {
     key: target,
     start: 'unverified',
+    mayRunHooks: true,
     dialect,
     begin: (work) => target.begin(work),
     execute: (tx, statement) => target.execute(tx, statement),

@@ -11,7 +11,7 @@ class Transaction {
   failure
   /** True once only the commit or the rollback is left. */
   isFinishing = false
-  /** The source of each lease that has fenced this transaction. */
+  /** The first source of each lease that has fenced this transaction, which shows its owner. */
   #held = new Map()
 
   constructor(adapter, tx) {
@@ -25,7 +25,7 @@ class Transaction {
       signal?.throwIfAborted()
       this.throwIfFailed()
     }
-    this.#held.set(held.lease, held)
+    if (!this.#held.has(held.lease)) this.#held.set(held.lease, held)
     this.releases.push(() => fence.finish())
     const first = () => fence.write(held.native, this.adapter.dialect, start)
     const failures = await runProcedure(fence, first, this, throwIfStopped)

@@ -1,7 +1,10 @@
 'use strict'
 
 const { addAbortListener } = require('node:events')
+const { LockTimeoutError, fromNative } = require('../errors.js')
 
+/** Milliseconds for which a call without a timeout waits for a holder that may be awaiting it. */
+const NESTED_TIMEOUT = 5000
 /** The longest delay of a timer in Node, in milliseconds. */
 const LONGEST_TIMER = 2 ** 31 - 1
 
@@ -47,4 +50,41 @@ class Wait {
   }
 }
 
-module.exports = { Wait }
+/**
+ * Runs a call that the lock's holder may be awaiting. While `mayDeadlock()` is true, the call
+ * doesn't wait forever, and the error of its timeout ends with `hint`.
+ */
+async function runWithLimit(call, run, mayDeadlock, hint) {
+  const { source, fence, signal } = call
+  let hasBegun = false
+  const isBlocked = () => !hasBegun && mayDeadlock()
+
+  const abort = new AbortController()
+  const listener = signal && addAbortListener(signal, () => abort.abort(signal.reason))
+  const giveUpIfBlocked = () => {
+    if (isBlocked()) abort.abort(timedOut(source, `not acquired within ${NESTED_TIMEOUT / 1000} s`))
+  }
+  const timer = fence.timeLeft() === null ? setInterval(giveUpIfBlocked, NESTED_TIMEOUT) : undefined
+  try {
+    return await run({
+      ...call,
+      signal: abort.signal,
+      body(tx, lease) {
+        hasBegun = true
+        return call.body(tx, lease)
+      },
+    })
+  } catch (error) {
+    if (!(error instanceof LockTimeoutError && isBlocked())) throw error
+    throw Object.assign(new LockTimeoutError(`${error.message}. ${hint}`), error)
+  } finally {
+    clearInterval(timer)
+    listener?.[Symbol.dispose]()
+  }
+}
+
+function timedOut({ label }, what) {
+  return fromNative({ code: 'TIMEOUT', message: `${label}: ${what}` })
+}
+
+module.exports = { NESTED_TIMEOUT, Wait, runWithLimit, timedOut }
