@@ -151,6 +151,24 @@ class TransactionBodyTest {
     }
 
     @Test
+    void g11_aStaleLeaseCannotJoinTheTransactionOfItsSuccessor() throws Exception {
+        open("h2");
+        // On Redis, a lease only finds out at its next renewal that it is lost.
+        LockOptions options = LockOptions.defaults().ttl(Duration.ofHours(1));
+        String redis = Support.url("redis", null);
+        try (Fencelock first = Fencelock.connect(redis);
+                Fencelock second = Fencelock.connect(redis)) {
+            RustLock stale = first.lock("outer", options).acquire();
+            assertTrue(second.forceRelease("outer"));
+            Exception error = assertThrows(InvalidArgumentException.class, () -> second.lock("outer")
+                    .runInTransaction(source, connection -> stale.runInTransaction(source, Shop::sell)));
+            assertTrue(error.getMessage().contains("another lease"), error.getMessage());
+            assertThrows(LockLostException.class, stale::close);
+        }
+        assertEquals(100, shop.stock());
+    }
+
+    @Test
     void aNestedCallNeverWaitsForANameOfTheOuterCall() throws Exception {
         open("h2");
         NamedLock both = other.lockAll(List.of("inner", "outer"));

@@ -15,9 +15,9 @@ import java.util.ArrayDeque;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.Deque;
-import java.util.HashSet;
+import java.util.HashMap;
 import java.util.List;
-import java.util.Set;
+import java.util.Map;
 import java.util.logging.Level;
 import javax.sql.DataSource;
 
@@ -30,7 +30,7 @@ public final class JdbcTransaction {
     private static final ThreadLocal<JdbcTransaction> OPEN = new ThreadLocal<>();
 
     private final DataSource source;
-    private final Set<String> fencedNames = new HashSet<>();
+    private final Map<String, Long> fencedTokens = new HashMap<>();
 
     /** The writes to verify, newest first. */
     private final Deque<FencedTransaction> writes = new ArrayDeque<>();
@@ -98,7 +98,7 @@ public final class JdbcTransaction {
 
     private void write(Fence fence, Start start) throws SQLException {
         writes.push(fence.write(Session.of(connection), start));
-        fencedNames.addAll(fence.lock().tokens().keySet());
+        fencedTokens.putAll(fence.lock().tokens());
     }
 
     private void commit() throws SQLException {
@@ -121,7 +121,14 @@ public final class JdbcTransaction {
             // Both may lead to one database, where this thread would wait for itself.
             throw cannotJoin(fence, "is on another DataSource. Pass the same DataSource, or run one after the other");
         }
-        boolean isReentry = fencedNames.containsAll(fence.names());
+        boolean isReentry = fencedTokens.keySet().containsAll(fence.names());
+        RustLock passed = fence.lock();
+        if (isReentry
+                && passed != null
+                && !fencedTokens.entrySet().containsAll(passed.tokens().entrySet())) {
+            // A re-entry writes no fence, so a stale lease would pass for its successor.
+            throw cannotJoin(fence, "has another lease of this name. Use that lease, or run one after the other");
+        }
         if (!isReentry) {
             checkJoin(fence);
             fence.acquire();
@@ -138,7 +145,7 @@ public final class JdbcTransaction {
     }
 
     private void checkJoin(Fence fence) throws SQLException {
-        if (!Collections.disjoint(fencedNames, fence.names())) {
+        if (!Collections.disjoint(fencedTokens.keySet(), fence.names())) {
             throw cannotJoin(fence, "has only some of these names. Lock all names in the outer call");
         }
         Session session = Session.of(connection);
