@@ -95,14 +95,15 @@ public class Locks {
     public <T> T call(String name, LockOptions options, Supplier<T> body) {
         LockSettings settings = LockSettings.plain(Objects.requireNonNull(options, "options"));
         LockedCall call = new LockedCall(factory, Collections.singletonList(name), settings, plainWarnings);
-        return call.run(() -> call.runBody(() -> {
-            T result = body.get();
-            Object deferred = DeferredWork.findInValue(result);
-            if (deferred != null) {
-                throw DeferredWork.error(name, deferred);
-            }
-            return result;
-        }));
+        return call.run(() -> call.runBody(() -> checkResult(name, body.get())));
+    }
+
+    private static <T> T checkResult(String name, T result) {
+        Object deferred = DeferredWork.findInValue(result);
+        if (deferred != null) {
+            throw DeferredWork.error(name, deferred);
+        }
+        return result;
     }
 
     /**
@@ -140,6 +141,8 @@ public class Locks {
      * @return the result of the body
      * @throws dev.fencelock.LockTimeoutException if {@code fencelock.timeout} expires
      * @throws InvalidArgumentException if an open transaction reads from a snapshot
+     * @throws dev.fencelock.UnfencedException if the body returns unfinished work, such as a future
+     *     or a stream; the transaction then rolls back
      */
     public <T> T inTransaction(String name, TransactionCallback<T> body) {
         return inTransaction(Collections.singletonList(name), body);
@@ -161,7 +164,9 @@ public class Locks {
         }
         TransactionTemplate template = new TransactionTemplate(manager.get());
         LockedCall call = new LockedCall(factory, new ArrayList<>(names), LockSettings.FENCED, fencedWarnings);
-        return call.run(() -> template.execute(status -> call.runBody(() -> body.doInTransaction(status))));
+        String name = names.iterator().next();
+        return call.run(
+                () -> template.execute(status -> call.runBody(() -> checkResult(name, body.doInTransaction(status)))));
     }
 
     /**

@@ -30,6 +30,7 @@ class DeferredWorkTest {
     private static Database database;
     private static App app;
     private static Shop shop;
+    private static Locks locks;
 
     static class Service {
         @Async
@@ -75,6 +76,7 @@ class DeferredWorkTest {
         database = new Database("postgresql");
         app = new App(database).beans(Shop.class, Service.class).start();
         shop = app.bean(Shop.class);
+        locks = app.bean(Locks.class);
     }
 
     @BeforeEach
@@ -108,6 +110,9 @@ class DeferredWorkTest {
             assertThatThrownBy(() -> shop.locked(1, () -> shop.sell() > 0 ? result : null))
                     .isInstanceOf(UnfencedException.class)
                     .hasMessageContaining("lock \"product/1\": the method returns");
+            assertThatThrownBy(() -> locks.inTransaction("product/1", status -> shop.sell() > 0 ? result : null))
+                    .isInstanceOf(UnfencedException.class)
+                    .hasMessageContaining("lock \"product/1\": the method returns");
         }
         assertThat(database.sold()).isZero();
         assertThat(state()).isEqualTo(LockInfo.State.FREE);
@@ -122,6 +127,8 @@ class DeferredWorkTest {
                 Optional.empty(),
                 ResponseEntity.ok().build())) {
             assertThat(shop.locked(1, () -> result)).isSameAs(result);
+            Object returned = locks.inTransaction("product/1", status -> result);
+            assertThat(returned).isSameAs(result);
         }
     }
 
