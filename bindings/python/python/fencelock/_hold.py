@@ -45,7 +45,8 @@ class Hold(Lease):
         """
         if self._limit == math.inf or not self._native.held:
             return False
-        return all(hold._block and not hold._block.encloses_caller() for hold in self._open_holds())
+        blocks = [hold._block for hold in self._open_holds()]
+        return not [block for block in blocks if block is None or block.encloses_caller()]
 
     def _check_may_replace(self) -> None:
         """Raises LockLost if a new lease would hide the loss of this one from the outer code.

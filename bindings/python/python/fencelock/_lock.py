@@ -320,7 +320,8 @@ class Lock(Transactional):
         return None
 
     def _lease_of(self, block: EnclosingBlock, owner: object) -> Lease | None:
-        return next((each for each in self._unreleased(owner) if each._block is block), None)
+        leases = [each for each in self._unreleased(owner) if each._block is block]
+        return leases[0] if leases else None
 
     def _key(self, owner: object) -> object:
         return id(self._leases), id(owner), self._name
