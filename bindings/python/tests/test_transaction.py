@@ -535,3 +535,16 @@ def test_a_collected_task_releases_without_waiting(client: Client, name: str) ->
         await asyncio.gather(task, return_exceptions=True)
 
     asyncio.run(main())
+
+
+def test_g11_a_stale_lease_never_passes_for_its_successor_in_a_nested_block(
+    name: str, tmp_path: Path, db: Any
+) -> None:
+    url = backend_url("redis", tmp_path)
+    with fencelock.connect(url) as client, fencelock.connect(url) as other:
+        stale = client.lock(name, ttl=600).acquire()
+        other.force_release(name)
+        with pytest.raises(LockLost), other.lock(name).transaction(db), stale.transaction(db):
+            pytest.fail("the body ran")
+        with suppress(LockLost):
+            stale.release()

@@ -168,8 +168,7 @@ class Block:
             if not outer.shared.is_committing and self.target.joins(outer.target):
                 self.is_nested = True
                 self.shared, self.target.value = outer.shared, outer.target.value
-                written = {name for block in self.shared.blocks for name in block.lease.tokens}
-                self.is_reentry = self._names <= written
+                self.is_reentry = all(map(self._is_written, self._names))
                 return
         if not self.target.is_pool:
             user = _in_use.setdefault(id(self.target.identity), self)
@@ -183,6 +182,11 @@ class Block:
                 f'lock "{self.name}": with commit=False, pass a session or connection that you '
                 "can commit after the block"
             )
+
+    def _is_written(self, name: str) -> bool:
+        """Returns True if an open block has fenced the name, and a passed lease isn't older."""
+        token: int = max(block.lease.tokens.get(name, 0) for block in self.shared.blocks)
+        return token > 0 and (self._lock is not None or token <= self._source.tokens[name])
 
     def _find_lease(self, enclosing: list[Block]) -> Any:
         """Returns the lease under which the caller has these names already, or None."""
