@@ -156,7 +156,7 @@ def test_g6_an_early_release_leaves_the_next_caller_of_the_thread_alone(
     lock = client.lock("a")
     early, fenced = statement(lock, lock.release), statement(lock.transaction(mock.MagicMock()))
     next(early)
-    lease = Context().run(lock.acquire) if successor == "acquire" else next(fenced)
+    lease = lock.acquire() if successor == "acquire" else next(fenced)
     list(early)
     assert lease.held
 
@@ -177,6 +177,38 @@ def test_g6_a_lease_that_a_body_acquires_again_ends_with_that_block(
     for ended, number in enumerate(order, 1):
         list(blocks[number])
         assert (first.held, again[0].held) == (0 in order[ended:], 2 in order[ended:])
+
+
+@pytest.mark.parametrize("order", [(0, 1), (1, 0)])
+def test_g6_a_generator_may_release_around_its_yield(
+    client: Client, order: tuple[int, int]
+) -> None:
+    def rows() -> Iterator[Any]:
+        with lock:
+            lock.release()
+            yield
+            yield lock.acquire()
+
+    lock, blocks = client.lock("a", limit=2), [rows(), rows()]
+    for _ in range(2):  # Starlette gives each step of a stream a new context
+        leases = [Context().run(next, block) for block in blocks]
+    for ended, number in enumerate(order, 1):
+        list(blocks[number])
+        assert [lease.held for lease in leases] == [n in order[ended:] for n in range(2)]
+
+
+def test_g6_another_task_may_await_the_second_acquire_of_a_generator(client: Client) -> None:
+    async def rows() -> AsyncIterator[Lease]:
+        async with lock:
+            await lock.release_async()
+            yield await asyncio.create_task(lock.acquire_async())
+
+    async def main() -> None:
+        assert [lease.held async for lease in rows()] == [True]
+
+    lock = client.lock("a")
+    asyncio.run(main())
+    assert not lock.locked()
 
 
 def test_g6_a_block_keeps_its_lease_if_a_signal_handler_locks_during_the_entry(

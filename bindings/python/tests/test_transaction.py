@@ -548,3 +548,16 @@ def test_g11_a_stale_lease_never_passes_for_its_successor_in_a_nested_block(
             pytest.fail("the body ran")
         with suppress(LockLost):
             stale.release()
+
+
+def test_g11_a_block_that_outlasts_the_transaction_that_it_joined_fails(
+    client: Client, name: str, db: Any
+) -> None:
+    def rows() -> Iterator[object]:
+        with client.lock(name).transaction(db):
+            yield db
+
+    next(generator := rows())
+    with pytest.raises(Unfenced), client.lock(name).transaction(db):
+        del generator  # after a `break`, asyncio closes a generator this late
+    assert not client.lock(name).locked()

@@ -1,7 +1,6 @@
 """The blocks around the running code, whose leases can't end while that code waits."""
 
 import weakref
-from collections.abc import Iterator
 from contextvars import ContextVar
 from typing import Any
 
@@ -16,49 +15,35 @@ _blocks: ContextVar[tuple["EnclosingBlock", ...]] = ContextVar("fencelock_enclos
 class EnclosingBlock:
     """A block of the current task or thread. It counts until it is closed or its lease ends."""
 
-    __slots__ = ("_lease", "exit", "is_closed", "is_committing", "names", "owner", "released_by")
+    is_closed = is_committing = False
+    awaits_lock_exit = False
+    """True until the exit method of a lock ends the block, and never for other kinds of block."""
+    released_in: tuple[str, int | None] | None = None
+    """The lock's name and the running generator, once the body has called ``lock.release()``."""
 
     def __init__(self, lease: Any) -> None:
-        self._lease = weakref.ref(lease)
-        self.is_closed = self.is_committing = False
         self.names = lease.tokens
         self.owner = weakref.ref(current_owner())
-        self.exit: weakref.ref[object] | None = None
-        """Stays alive while the exit method of a lock may still end this block."""
-        self.released_by: object = None
-        """Identifies the lock and its caller, once ``lock.release()`` has ended the lease."""
+
+    def hold(self, lease: Any) -> None:
+        """Records in the caller's context that the block holds this lease."""
+        others = [block for block in _blocks.get() if block.held_lease()]
+        self._lease = weakref.ref(lease)
+        _blocks.set((*others, self))
+
+    def encloses_caller(self) -> bool:
+        return self in _blocks.get()
 
     def held_lease(self) -> Any:
         lease = None if self.is_closed else self._lease()
         return lease if lease and lease._is_open() else None
 
-    def takes_new_lease(self) -> bool:
-        """Returns True from a ``lock.release()`` in the body until the block ends."""
-        return bool(self.released_by and (exit := self.exit) and exit())
-
-    def encloses_caller(self) -> bool:
-        return self in _blocks.get()
-
-    def make_innermost(self) -> None:
-        """Puts the block last in the caller's context, and forgets the blocks that have ended."""
-        others = [
-            block
-            for block in _blocks.get()
-            if block is not self and (block.held_lease() or block.takes_new_lease())
-        ]
-        _blocks.set((*others, self))
-
 
 def enter_block(lease: Any) -> EnclosingBlock:
     """Records that a block of the current task or thread holds this lease."""
     block = EnclosingBlock(lease)
-    block.make_innermost()
+    block.hold(lease)
     return block
-
-
-def released_blocks() -> Iterator[EnclosingBlock]:
-    """Returns the caller's blocks in which ``lock.release()`` has run, the latest release first."""
-    return filter(EnclosingBlock.takes_new_lease, reversed(_blocks.get()))
 
 
 def check_no_self_wait(client: object, names: list[str], limit: float, *, is_async: bool) -> None:

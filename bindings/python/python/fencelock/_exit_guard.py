@@ -101,6 +101,14 @@ def claim_exit(manager: object, owner: object = None) -> ExitGuard | None:
     return None
 
 
+def running_generator() -> int | None:
+    """Returns an id of the innermost generator that runs the caller, or None without one."""
+    frame: FrameType | None = sys._getframe(1)
+    while frame and not frame.f_code.co_flags & (inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR):
+        frame = frame.f_back
+    return id(frame) if frame else None
+
+
 def may_await(error: BaseException | None) -> bool:
     """Returns False if ``error`` closes a coroutine, as it does when Python collects a task.
 

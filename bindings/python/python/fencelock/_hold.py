@@ -19,6 +19,8 @@ It has no mutex, because a signal handler may use locks while its thread changes
 
 DETACHED = ""
 """The key of the latest detached hold, for which the owner may still call ``release``."""
+RELEASED = "\0"
+"""The key of the open blocks whose body has called ``lock.release()``, the latest call last."""
 
 
 class Hold(Lease):

@@ -9,17 +9,17 @@ import math
 from collections.abc import Callable, Coroutine
 from datetime import timedelta
 from typing import Any, Literal, NoReturn, ParamSpec, TypeVar, overload
-from weakref import WeakKeyDictionary, ref
+from weakref import WeakKeyDictionary
 
 from . import _exit, _native
 from ._aio import run, used_by_running_loop
 from ._arguments import check_option_names, internal_init
 from ._caller import active_trace, current_owner, link
-from ._enclosing import EnclosingBlock, check_no_self_wait, released_blocks
+from ._enclosing import EnclosingBlock, check_no_self_wait
 from ._errors import InvalidArgument, LockTimeout, NotOwner
-from ._exit_guard import ExitGuard, carrying_exit, claim_exit
+from ._exit_guard import ExitGuard, carrying_exit, claim_exit, running_generator
 from ._generators import defers_generator, is_generator
-from ._hold import DETACHED, Hold, Owned
+from ._hold import DETACHED, RELEASED, Hold, Owned
 from ._info import LockInfo, from_json
 from ._lease import Lease, wait_for_lease, wait_for_lease_async
 from ._template import NameTemplate
@@ -55,6 +55,8 @@ class Lock(Transactional):
 
     A block ends its own lease on any thread or task, also in an ``ExitStack``. But if you call
     ``__exit__`` by hand, it ends the latest block of the current task or thread, or the only one.
+    If the body calls ``release`` and then ``acquire``, the block ends that new lease, unless the
+    two calls come from different threads, tasks or generators.
 
     In an ``async with``, the loss of the lease cancels the task that runs the body, and the block
     raises ``LockLost``.
@@ -231,7 +233,7 @@ class Lock(Transactional):
             lease: Lease = Hold(native, self._client, self._limit, owner, owned)
         else:
             lease = Lease(native, self._client, self._limit)
-        lease._block = self._block_without_lease(owner)
+        self._return_to_block(lease, owner, owned)
         owned[self._name] = [*leases, lease]
         return lease
 
@@ -257,7 +259,7 @@ class Lock(Transactional):
             return None
         try:
             hold = Hold(outer._native, self._client, outer._limit, owner, outer._owned)
-            hold._block = self._block_without_lease(owner)
+            self._return_to_block(hold, owner, outer._owned)
             outer._owned.setdefault(self._name, []).append(hold)
             return hold
         except BaseException:  # from a signal handler
@@ -304,27 +306,32 @@ class Lock(Transactional):
                 "task, thread or lock object acquired it, keep that lease, and call "
                 "`lease.release()` or `await lease.release_async()`"
             )
-        if block := leases[-1]._block:
-            block.released_by = self._key(owner)
-            block.make_innermost()
+        if (block := leases[-1]._block) and block.awaits_lock_exit:
+            block.released_in = self._name, running_generator()
+            owned = self._leases[owner]
+            others = [b for b in owned.get(RELEASED, ()) if b.awaits_lock_exit and b is not block]
+            owned[RELEASED] = [*others, block]
         return leases[-1]
 
-    def _block_without_lease(self, owner: object) -> EnclosingBlock | None:
-        """Returns the block that must end a new lease, unless that lease gets its own block.
+    def _return_to_block(self, lease: Lease, owner: object, owned: Owned) -> None:
+        """Gives a new lease to the block whose body has released, as ``Condition.wait`` does.
 
-        A body may call ``lock.release()`` and then ``lock.acquire()``, as ``Condition.wait`` does.
+        Both calls must come from the same generator, if any, because the thread serves other
+        callers between its steps. A lease that then gets its own block leaves this one.
         """
-        for block in released_blocks():
-            if block.released_by == self._key(owner) and not self._lease_of(block, owner):
-                return block
-        return None
+        for block in reversed(owned.get(RELEASED, ())):
+            name, generator = block.released_in
+            if name != self._name or not block.awaits_lock_exit or self._lease_of(block, owner):
+                continue
+            # `wait_for` may finish the acquire in another task, which doesn't show the generator.
+            if generator == running_generator() or owner is not current_owner():
+                block.hold(lease)
+                lease._block = block
+                return
 
     def _lease_of(self, block: EnclosingBlock, owner: object) -> Lease | None:
         leases = [each for each in self._unreleased(owner) if each._block is block]
         return leases[0] if leases else None
-
-    def _key(self, owner: object) -> object:
-        return id(self._leases), id(owner), self._name
 
     def locked(self) -> bool:
         """Returns True unless the lock is free. The result may be out of date when you read it."""
@@ -349,7 +356,8 @@ class Lock(Transactional):
         a field names no parameter, and TypeError for a generator.
 
         A call raises InvalidArgument if a field is a set or dict, also inside a list or tuple. It
-        raises TypeError if a wrapper such as ``contextmanager`` would run its generator later.
+        raises TypeError if a wrapper such as ``contextmanager`` would run its generator later,
+        which fencelock only sees if the wrapper uses ``functools.wraps``.
         """
         return self._decorate(function, skips=False)
 
@@ -479,7 +487,7 @@ class Lock(Transactional):
 
     def _add_block(self, owner: object, lease: Lease, guard: ExitGuard | None) -> None:
         assert lease._block is not None
-        lease._block.exit = ref(guard or lease)
+        lease._block.awaits_lock_exit = True
         if guard is not None:
             guard.carry(lease)
         self._open.append((owner, lease))
@@ -492,8 +500,8 @@ class Lock(Transactional):
         self._open.remove((owner, lease))
         block = lease._block
         assert block is not None
-        block.exit = None
-        return (self._lease_of(block, owner) or lease) if block.released_by else lease
+        block.awaits_lock_exit = False
+        return (self._lease_of(block, owner) or lease) if block.released_in else lease
 
     def _innermost(self) -> tuple[object, Lease]:
         """Returns the block that an exit by hand ends, because such an exit carries no lease."""
@@ -513,7 +521,7 @@ class Lock(Transactional):
         """Cleans up after a block, if a signal handler interrupted its end."""
         for block in self._open.copy():
             if block[1] is lease:
-                self._open.remove(block)
+                self._remove_block(lease)._release_if_held()
         lease._release_if_held()
 
     def __reduce__(self) -> NoReturn:

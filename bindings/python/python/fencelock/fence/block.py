@@ -423,6 +423,8 @@ class Block:
         if _in_use.get(id(self.target.identity)) is self:
             del _in_use[id(self.target.identity)]
         if not self.is_nested:
+            if blocks:  # they have joined the transaction of a generator, which has ended first
+                self.shared.fail(self.error("ended"))
             self.shared.unpin()
             for enclosing in self.shared.enclosing:
                 enclosing.is_closed = True

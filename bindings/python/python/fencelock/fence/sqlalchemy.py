@@ -302,8 +302,8 @@ class SessionTarget(SqlalchemyTarget):
             if len(shared.blocks) > 1:
                 failure = Unfenced(
                     f'lock "{block.name}": the session rolled back in a nested block, which also '
-                    "undid the outer block's work. Put `session.begin_nested()` around a statement "
-                    "that may fail"
+                    "undid any uncommitted work of the outer block. Put `session.begin_nested()` "
+                    "around a statement that may fail"
                 )
                 shared.fail(failure)
 
