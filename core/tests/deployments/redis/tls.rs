@@ -121,6 +121,7 @@ async fn connecting_installs_no_default_crypto_provider() {
     Client::connect(&url).await.unwrap().close().await;
     assert!(CryptoProvider::get_default().is_none());
     // Panics if rustls was compiled with more than one provider.
+    #[allow(deprecated, reason = "the programs of users still call it")]
     drop(ClientConfig::builder());
 }
 
