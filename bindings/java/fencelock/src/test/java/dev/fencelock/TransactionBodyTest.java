@@ -162,10 +162,25 @@ class TransactionBodyTest {
             assertTrue(second.forceRelease("outer"));
             Exception error = assertThrows(InvalidArgumentException.class, () -> second.lock("outer")
                     .runInTransaction(source, connection -> stale.runInTransaction(source, Shop::sell)));
-            assertTrue(error.getMessage().contains("another lease"), error.getMessage());
+            assertTrue(error.getMessage().contains("newer lease"), error.getMessage());
             assertThrows(LockLostException.class, stale::close);
         }
         assertEquals(100, shop.stock());
+    }
+
+    @Test
+    void successiveLeasesOfOneNameMayJoinOneTransaction() throws Exception {
+        open("h2");
+        try (Fencelock local = Fencelock.connect("memory:")) {
+            local.lock("cart").runInTransaction(source, connection -> {
+                for (int item = 0; item < 2; item++) {
+                    try (RustLock lease = local.lock("item").acquire()) {
+                        lease.runInTransaction(source, Shop::sell);
+                    }
+                }
+            });
+        }
+        assertEquals(98, shop.stock());
     }
 
     @Test

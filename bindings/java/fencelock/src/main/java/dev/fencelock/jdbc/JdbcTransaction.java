@@ -122,12 +122,9 @@ public final class JdbcTransaction {
             throw cannotJoin(fence, "is on another DataSource. Pass the same DataSource, or run one after the other");
         }
         boolean isReentry = fencedTokens.keySet().containsAll(fence.names());
-        RustLock passed = fence.lock();
-        if (isReentry
-                && passed != null
-                && !fencedTokens.entrySet().containsAll(passed.tokens().entrySet())) {
+        if (isReentry && fence.lock() != null && isOvertaken(fence.lock())) {
             // A re-entry writes no fence, so a stale lease would pass for its successor.
-            throw cannotJoin(fence, "has another lease of this name. Use that lease, or run one after the other");
+            throw cannotJoin(fence, "has a newer lease of this name. Use that lease, or run one after the other");
         }
         if (!isReentry) {
             checkJoin(fence);
@@ -142,6 +139,10 @@ public final class JdbcTransaction {
             nestedFailure = error;
             throw error;
         }
+    }
+
+    private boolean isOvertaken(RustLock lease) {
+        return lease.tokens().entrySet().stream().anyMatch(own -> own.getValue() < fencedTokens.get(own.getKey()));
     }
 
     private void checkJoin(Fence fence) throws SQLException {
