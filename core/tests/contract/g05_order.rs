@@ -1,6 +1,7 @@
 //! G5: fair waiters are served in the order in which the backend saw them.
 
 use std::sync::{Arc, Mutex};
+use std::time::Instant;
 
 use futures_util::future::join_all;
 
@@ -45,16 +46,24 @@ async fn g5_waiters_are_served_in_order_across_clients_slow(fixture: Fixture) {
 
 async fn g5_try_and_timeout_zero_never_overtake_a_live_waiter(fixture: Fixture) {
     let client = fixture.client().await;
-    let holder = lock(&client, "a", ms(30_000)).acquire().await.unwrap();
-    let waiting = spawn_waiter(&client, &lock(&client, "a", ms(30_000))).await;
-    holder.release().await.unwrap();
-    // From here on the lock belongs to the waiter, even if the waiter doesn't know it yet.
-    let barging = client.lock("a").unwrap();
-    assert!(barging.try_acquire().await.unwrap().is_none());
-    let zero = barging.acquire_timeout(ms(0)).await.unwrap_err();
-    assert_eq!(zero.kind().code(), "TIMEOUT");
-    assert!(client.inspect("a").await.unwrap().queue.is_empty(), "neither attempt is queued");
-    expect_soon("the handover", waiting).await.unwrap().release().await.unwrap();
+    // On a busy machine, the waiter may miss its claim window of 1 s. G5 lets it queue again then.
+    for name in ["a", "b", "c", "d", "e"] {
+        let holder = lock(&client, name, ms(30_000)).acquire().await.unwrap();
+        let waiting = spawn_waiter(&client, &lock(&client, name, ms(30_000))).await;
+        let released = Instant::now();
+        holder.release().await.unwrap();
+        // From here on the lock belongs to the waiter, even if the waiter doesn't know it yet.
+        let barging = client.lock(name).unwrap();
+        let tried = barging.try_acquire().await.unwrap().is_some();
+        let zero = barging.acquire_timeout(ms(0)).await.err().map(|error| error.kind().code());
+        let queued = client.inspect(name).await.unwrap().queue.len();
+        if (tried, zero, queued) == (false, Some("TIMEOUT"), 0) {
+            return expect_soon("the handover", waiting).await.unwrap().release().await.unwrap();
+        }
+        assert!(released.elapsed() >= ms(1_000), "tried: {tried}, zero: {zero:?}, {queued} queued");
+        waiting.abort();
+    }
+    panic!("an attempt has overtaken the waiter or queued in each round");
 }
 
 async fn g5_timeout_zero_takes_a_free_lock(fixture: Fixture) {
