@@ -419,12 +419,13 @@ async fn conflicts_are_reported_and_missing_scripts_are_reloaded() {
     assert_eq!(error.unwrap_err().kind().code(), "UNSUPPORTED");
 }
 
-/// Uses the permissions that the documentation shows, with the extra one for a cluster.
+/// Uses the permissions that the documentation shows, with the extra ones for a cluster.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn g10_the_minimum_permissions_work_on_a_cluster() {
     let page = include_str!("../../../docs/backends/redis.md");
     let command = page.lines().find(|line| line.starts_with("ACL SETUSER fencelock")).unwrap();
-    assert!(page.contains("| `+cluster\\|slots` | a cluster"), "the page names the permission");
+    let row = "| `+cluster\\|slots`, `+asking` | a cluster";
+    assert!(page.contains(row), "the page names the permissions");
     let cluster = RedisCluster::start();
     let url = cluster.url().replace("redis-cluster://", "redis-cluster://fencelock:secret@");
     let command: Vec<_> = command.split(' ').collect();
@@ -434,7 +435,7 @@ async fn g10_the_minimum_permissions_work_on_a_cluster() {
     let error = Client::connect(&url).await.unwrap_err();
     assert_eq!(error.kind().code(), "AUTH_FAILED", "{error}");
     for node in 0..3 {
-        cluster.query::<()>(node, &["ACL", "SETUSER", "fencelock", "+cluster|slots"]);
+        cluster.query::<()>(node, &["ACL", "SETUSER", "fencelock", "+cluster|slots", "+asking"]);
     }
     let client = Client::connect(&url).await.unwrap();
     for node in 0..3 {
@@ -444,6 +445,11 @@ async fn g10_the_minimum_permissions_work_on_a_cluster() {
         lease.release().await.unwrap();
         expect_soon("the handover", waiting).await.unwrap().release().await.unwrap();
     }
+    // While a slot moves, its new node only accepts a renewal after ASKING.
+    let name = name_on(&cluster, 0);
+    let lease = lock(&client, &name, LONG_TTL).acquire().await.unwrap();
+    begin_migration(&cluster, cluster.slot(&format!("fencelock:{name}")), 0, 1);
+    lease.renew().await.unwrap();
 }
 
 /// Half of the waiters belong to a process that is killed.
