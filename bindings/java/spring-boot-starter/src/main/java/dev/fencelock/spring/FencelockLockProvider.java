@@ -26,7 +26,8 @@ import org.apache.commons.logging.LogFactory;
  * {@code KeepAliveLockProvider}. These locks have no fence.
  *
  * <p>The server keeps a lock for {@code lockAtMostFor} and {@code lockAtLeastFor}, each up to 24 h.
- * Longer times and extensions need this process to keep running.
+ * Longer times and extensions need this process to keep running. A Redis quorum rejects a
+ * {@code lockAtMostFor} above its {@code longest_ttl}.
  */
 public final class FencelockLockProvider implements ExtensibleLockProvider {
     private static final Log LOG = LogFactory.getLog(FencelockLockProvider.class);
