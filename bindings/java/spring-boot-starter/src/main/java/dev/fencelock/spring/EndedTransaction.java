@@ -3,8 +3,12 @@ package dev.fencelock.spring;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
+import org.springframework.transaction.interceptor.TransactionAspectSupport;
+import org.springframework.transaction.support.ResourceHolderSupport;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
+import org.springframework.transaction.support.TransactionSynchronizationUtils;
+import org.springframework.transaction.support.TransactionTemplate;
 
 /**
  * Suspends a transaction that has ended, and whose listeners are running.
@@ -14,6 +18,7 @@ import org.springframework.transaction.support.TransactionSynchronizationManager
  */
 final class EndedTransaction implements AutoCloseable {
     private final Map<Object, Object> resources = SpringTransaction.resources();
+    private final boolean wasActive = TransactionSynchronizationManager.isActualTransactionActive();
     private final boolean wasReadOnly = TransactionSynchronizationManager.isCurrentTransactionReadOnly();
 
     /** Spring only has these during {@code afterCommit}. */
@@ -31,15 +36,45 @@ final class EndedTransaction implements AutoCloseable {
 
     /** Returns null if the thread has no such transaction. */
     static EndedTransaction suspend() {
-        boolean hasEnded =
-                TransactionSynchronizationManager.isActualTransactionActive() && SpringTransaction.current() == null;
+        boolean hasEnded = TransactionSynchronizationManager.isActualTransactionActive()
+                ? SpringTransaction.current() == null
+                : isBoundWithoutSynchronization() && isInListener();
         return hasEnded ? new EndedTransaction() : null;
+    }
+
+    /**
+     * Returns true if only a transaction's resources are on the thread. A listener's first transactional
+     * call leaves this state, but an open transaction with {@code SYNCHRONIZATION_NEVER} has it too.
+     */
+    private static boolean isBoundWithoutSynchronization() {
+        return !TransactionSynchronizationManager.isSynchronizationActive()
+                && TransactionSynchronizationManager.getResourceMap().values().stream()
+                        .anyMatch(holder -> holder instanceof ResourceHolderSupport
+                                && ((ResourceHolderSupport) holder).isSynchronizedWithTransaction());
+    }
+
+    /**
+     * Returns true if a listener makes this call outside any transactional block of its own. This reads
+     * the stack, because neither a JDBC connection nor its holder shows that the transaction has ended.
+     */
+    private static boolean isInListener() {
+        for (StackTraceElement frame : new Throwable().getStackTrace()) {
+            String type = frame.getClassName();
+            if (type.equals(TransactionSynchronizationUtils.class.getName())) {
+                return frame.getMethodName().equals("invokeAfterCompletion");
+            }
+            if (type.equals(TransactionAspectSupport.class.getName())
+                    || type.equals(TransactionTemplate.class.getName())) {
+                return false;
+            }
+        }
+        return false;
     }
 
     @Override
     public void close() {
         resources.forEach(TransactionSynchronizationManager::bindResource);
-        TransactionSynchronizationManager.setActualTransactionActive(true);
+        TransactionSynchronizationManager.setActualTransactionActive(wasActive);
         TransactionSynchronizationManager.setCurrentTransactionReadOnly(wasReadOnly);
         if (!callbacks.isEmpty()) {
             TransactionSynchronizationManager.initSynchronization();
