@@ -31,9 +31,9 @@ final class NameTemplate {
     private static final ExpressionParser PARSER =
             new SpelExpressionParser(new SpelParserConfiguration(SpelCompilerMode.OFF, null));
 
-    /** Finds SpEL as {@code @Cacheable} takes it, and the gaps of format strings. */
+    /** Finds SpEL as {@code @Cacheable} takes it, and the gaps of format strings, in a {@link #pattern}. */
     private static final Pattern BARE_EXPRESSION =
-            Pattern.compile("#[\\p{L}_]|^'|^@|@\\w+\\.\\w+\\(|\\bT\\(|%[sd]|\\{\\d*}");
+            Pattern.compile("#[\\p{L}_]|^'|^@[^*]|@\\w+\\.\\w+\\(|\\bT\\(|%[sd]|\\{\\d*}");
 
     /** Finds a gap as {@code @GetMapping} takes it. Without a parameter, it is a Redis hash tag. */
     private static final Pattern PATH_VARIABLE = Pattern.compile("\\{(\\w+)[.}]");
@@ -102,13 +102,12 @@ final class NameTemplate {
     /** Returns the mistakes that could give a wrong name without an error, for a method with these variables. */
     List<String> findMistakes(Set<String> variables) {
         List<String> mistakes = new ArrayList<>();
+        checkText(pattern(), variables, mistakes);
         for (Expression part : parts) {
             if (part instanceof SpelExpression) {
                 SpelNode root = ((SpelExpression) part).getAST();
                 checkStart(root, mistakes);
                 checkVariables(root, variables, mistakes);
-            } else {
-                checkText(part.getExpressionString(), variables, mistakes);
             }
         }
         return mistakes;

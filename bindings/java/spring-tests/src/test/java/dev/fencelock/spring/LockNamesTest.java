@@ -125,6 +125,11 @@ class LockNamesTest {
             return held();
         }
 
+        @Locked({"stock/#{#a}@#{#b}", "#{#a}@example.com", "#{#b}'s", "@#{#a}"})
+        public List<String> punctuated(String a, String b) {
+            return held();
+        }
+
         @Locked("{tag}/#{#p1}/#{#a0}/#{#words.![length()]}")
         public List<String> byPosition(int a, int b, String... words) {
             return held();
@@ -173,6 +178,11 @@ class LockNamesTest {
 
     private static void assertRejected(ThrowingCallable call, String message) {
         assertThatThrownBy(call).isInstanceOf(InvalidArgumentException.class).hasMessageContaining(message);
+    }
+
+    @Test
+    void anAtSignOrAQuoteNextToAnExpressionIsText() {
+        assertThat(service.punctuated("a", "b")).containsExactly("@a", "a@example.com", "b's", "stock/a@b");
     }
 
     @Test

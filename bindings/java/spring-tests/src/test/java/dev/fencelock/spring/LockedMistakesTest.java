@@ -62,6 +62,10 @@ class LockedMistakesTest {
         @Reports(BARE)
         public void cacheable(long id) {}
 
+        @Locked("@keys.current")
+        @Reports(BARE)
+        public void bean() {}
+
         @Locked("#id")
         @Reports(BARE)
         public void variable(long id) {}
