@@ -65,7 +65,8 @@ final class HoldRegistry {
         private Hold newest(LockScope scope, boolean forUnlock) {
             for (int i = holds.size() - 1; i >= 0; i--) {
                 Hold hold = holds.get(i);
-                if (hold.limit == scope.limit() && hold.forUnlock == forUnlock) {
+                // A read lock can't unlock a write hold.
+                if (hold.scope.limit() == scope.limit() && hold.forUnlock == forUnlock) {
                     return hold;
                 }
             }
@@ -90,16 +91,16 @@ final class HoldRegistry {
         /** True if {@code unlock} releases the hold, and false if its {@code RustLock} does. */
         private final boolean forUnlock;
 
-        /** The limit of the lock that took the hold. A read lock can't unlock a write hold. */
-        private final int limit;
+        /** The scope of the lock that took the hold. After a re-entry, it can differ from the lease's. */
+        final LockScope scope;
 
         private boolean released;
         private boolean wasLast;
 
-        private Hold(OwnedLease owned, boolean forUnlock, int limit) {
+        private Hold(OwnedLease owned, boolean forUnlock, LockScope scope) {
             this.owned = owned;
             this.forUnlock = forUnlock;
-            this.limit = limit;
+            this.scope = scope;
             owned.holds.add(this);
         }
 
@@ -245,7 +246,7 @@ final class HoldRegistry {
      */
     synchronized Hold reenter(LockScope scope, boolean forUnlock) {
         OwnedLease owned = ofThisThread(scope);
-        return owned != null && !owned.detaching && isHeld(owned) ? new Hold(owned, forUnlock, scope.limit()) : null;
+        return owned != null && !owned.detaching && isHeld(owned) ? new Hold(owned, forUnlock, scope) : null;
     }
 
     /**
@@ -279,7 +280,7 @@ final class HoldRegistry {
             sweep();
         }
         OwnedLease owned = new OwnedLease(lease);
-        Hold hold = new Hold(owned, forUnlock, lease.scope.limit());
+        Hold hold = new Hold(owned, forUnlock, lease.scope);
         for (int i = 0; i < owned.replaced.length; i++) {
             OwnedLease lost = leases.put(new Key().with(lease.scope.names().get(i), owned.owner), owned);
             owned.replaced[i] = lost;

@@ -109,7 +109,7 @@ public final class NamedLock implements Lock, TransactionRunner {
     /**
      * Returns the name.
      *
-     * @return the name; for a lock over several names, the first one
+     * @return the name; for a lock over several names, the one that sorts first
      */
     public String name() {
         return name;
@@ -396,13 +396,13 @@ public final class NamedLock implements Lock, TransactionRunner {
     }
 
     /**
-     * Returns the fencing token of this thread's lock; see {@link RustLock#token}.
+     * Returns this thread's fencing token for {@link #name}; see {@link RustLock#token}.
      *
      * @return an unsigned number; see {@link Long#compareUnsigned}
      * @throws IllegalMonitorStateException if this thread does not hold the lock
      */
     public long token() {
-        return lease().token;
+        return lease().token(name);
     }
 
     /**

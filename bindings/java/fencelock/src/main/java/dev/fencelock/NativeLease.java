@@ -12,7 +12,6 @@ import java.util.concurrent.atomic.AtomicInteger;
 final class NativeLease {
     final LockScope scope;
     final String name;
-    final long token;
 
     /** True if the lease ends at its ttl. */
     final boolean fixed;
@@ -42,8 +41,7 @@ final class NativeLease {
         this.thread = thread;
         this.tokens = new long[scope.names().size()];
         Native.tokens(handle, tokens);
-        this.token = tokens[0];
-        this.cleanup = new Cleanup(handle, token, name);
+        this.cleanup = new Cleanup(handle, tokens[0], name);
         this.cleanable = Cleanable.register(this, cleanup);
     }
 
@@ -82,6 +80,11 @@ final class NativeLease {
                         + " maxHold or a fixed ttl, it stays locked until you call forceClose() or the JVM exits");
             }
         }
+    }
+
+    /** Returns the fencing token of one of the lease's names. */
+    long token(String name) {
+        return tokens[scope.names().indexOf(name)];
     }
 
     Map<String, Long> tokens() {

@@ -63,12 +63,12 @@ public final class RustLock implements AutoCloseable, TransactionRunner {
     }
 
     /**
-     * Returns the name of the lock.
+     * Returns the name of the lock, to which {@link #token} belongs.
      *
-     * @return the name
+     * @return the name; for a lock over several names, the one that sorts first
      */
     public String name() {
-        return lease.name;
+        return hold.scope.name();
     }
 
     /**
@@ -91,11 +91,12 @@ public final class RustLock implements AutoCloseable, TransactionRunner {
      * @return an unsigned number; see {@link Long#compareUnsigned}
      */
     public long token() {
-        return lease.token;
+        return lease.token(name());
     }
 
     /**
-     * Returns the fencing token of each name, for a lock over several names.
+     * Returns the fencing token of each name, for a lock over several names. After a re-entry, the
+     * map has all names of the outer lock.
      *
      * @return the tokens by name
      */

@@ -502,7 +502,7 @@ class LockTest extends TwoClients {
         try (RustLock held = both.acquire();
                 RustLock again = one.acquire()) {
             assertEquals(List.of("a", "b"), List.copyOf(held.tokens().keySet()));
-            assertEquals(held.token(), again.token());
+            assertEquals(held.tokens().get("b"), again.token());
             assertFalse(other.lock("b").tryLock());
         }
         try (RustLock held = one.acquire()) {
@@ -511,5 +511,22 @@ class LockTest extends TwoClients {
         }
         assertTrue(other.lock("b").tryLock());
         assertThrows(InvalidArgumentException.class, () -> client.lockAll(List.of()));
+    }
+
+    @ParameterizedTest
+    @MethodSource("dev.fencelock.Support#backends")
+    void g3_eachOfSeveralNamesComesWithItsOwnToken(String backend) throws Exception {
+        open(backend);
+        NamedLock all = client.lockAll(List.of("c", "b", "a"));
+        try (RustLock held = all.acquire()) {
+            for (NamedLock part : List.of(all, client.lockAll(List.of("c", "b")), client.lock("c"))) {
+                long token = other.inspect(part.name()).holders().get(0).token();
+                assertEquals(token, part.token());
+                try (RustLock again = part.acquire()) {
+                    assertEquals(part.name(), again.name());
+                    assertEquals(token, again.token());
+                }
+            }
+        }
     }
 }
