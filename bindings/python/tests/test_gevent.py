@@ -73,6 +73,16 @@ with fencelock.connect(url) as other, other.lock(name):
         raise AssertionError("two hold it")
 lock.acquire(timeout=20).release()
 """,
+    "gevent.wait returns after the last call": """
+import signal
+signal.alarm(30)
+with lock:
+    gevent.wait()
+    jobs = [gevent.spawn(wrap_errors(Exception, lock.acquire), timeout=t) for t in (0.1, 0.3, None)]
+    gevent.spawn_later(0.05, jobs.pop().kill)
+    gevent.wait()
+    assert [type(job.value) for job in jobs] == [fencelock.LockTimeout] * 2
+""",
     "threads of the pool wait as well": """
 pool = gevent.get_hub().threadpool
 with lock:

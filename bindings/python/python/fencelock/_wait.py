@@ -95,12 +95,25 @@ class _HubBridge:
 class _GeventBridge(_HubBridge):
     def __init__(self, hub: Any) -> None:
         super().__init__(hub)
-        self._watcher = hub.loop.io(self._completions.fileno(), 1)
+        # The watcher never stops, because a cancelled call may still deliver a lease to release.
+        self._watcher = hub.loop.io(self._completions.fileno(), 1, ref=False)
         self._watcher.start(self._deliver)
+
+    def wait(self, call: _native.Call) -> Any:
+        try:
+            return super().wait(call)
+        finally:
+            # `gevent.wait()` waits for each watcher with `ref`, and on libuv for all of this kind.
+            self._watcher.ref = bool(self._waiters)
 
     def _new_waiter(self) -> tuple[Any, Callable[[], Any]]:
         waiter = importlib.import_module("gevent.hub").Waiter(self._hub)
-        return waiter, waiter.get
+
+        def suspend() -> Any:
+            self._watcher.ref = True
+            return waiter.get()
+
+        return waiter, suspend
 
     def _deliver(self) -> None:
         if self.process != os.getpid():
