@@ -1,6 +1,7 @@
 """Blocks of one object overlap, and end in any order and on any thread or task."""
 
 import asyncio
+import gc
 import itertools
 import random
 import sys
@@ -14,6 +15,7 @@ from unittest import mock
 import pytest
 
 from fencelock import Client, InvalidArgument, Lease, Lock, LockLost, current_lease
+from support import HANG_TIMEOUT
 
 pytestmark = pytest.mark.parametrize("url", ["memory"], indirect=True)
 
@@ -278,3 +280,105 @@ def test_the_readers_of_two_requests_share_an_rlock(client: Client) -> None:
         list(request)
         assert lease.held
     assert not lock.locked()
+
+
+class Export:
+    """A generator in a reference cycle, which notes whether its clean-up had the lock."""
+
+    def __init__(self, manager: Any, was_held: list[bool], form: str) -> None:
+        self._was_held = was_held
+        self.rows = getattr(self, form)(manager)
+        gc.collect(0)  # the collector then finalises the generator after the objects of its block
+
+    def generator(self, manager: Any) -> Iterator[None]:
+        with manager() as value:
+            lease = lease_of(value)
+            try:
+                yield
+            finally:
+                self._was_held.append(lease.held)
+
+    async def blocking(self, manager: Any) -> AsyncIterator[None]:
+        with manager() as value:
+            lease = lease_of(value)
+            try:
+                yield
+            finally:
+                self._was_held.append(lease.held)
+
+    async def asynchronous(self, manager: Any) -> AsyncIterator[None]:
+        async with manager() as value:
+            lease = lease_of(value)
+            try:
+                yield
+            finally:
+                self._was_held.append(lease.held)
+
+
+async def start_export(manager: Any, was_held: list[bool], form: str) -> Export:
+    gc.collect(0)  # postpones the next automatic collection
+    export = Export(manager, was_held, form)
+    next(export.rows) if form == "generator" else await anext(export.rows)
+    return export
+
+
+async def collect() -> None:
+    """Collects the garbage, and waits until asyncio has closed its generators."""
+    gc.collect()
+    await asyncio.sleep(0)
+    await asyncio.gather(*asyncio.all_tasks() - {asyncio.current_task()})
+
+
+each_export = pytest.mark.parametrize("form", ["generator", "blocking", "asynchronous"])
+
+
+@each_export
+@pytest.mark.parametrize("kind", ["permits", "reentrant readers", "exclusive transaction"])
+def test_g6_a_collected_generator_ends_no_other_block(client: Client, kind: str, form: str) -> None:
+    lock, is_fenced = KINDS[kind](client), "transaction" in kind
+    manager: Any = lock.transaction(mock.MagicMock()) if is_fenced else lock
+
+    async def main() -> None:
+        exports = [await start_export(lambda: manager, [], form)]
+        if is_fenced:
+            lock.release()
+        other = statement(manager)
+        lease = Context().run(next, other)
+        exports.clear()
+        await collect()
+        assert lease.held
+        list(other)
+
+    asyncio.run(main())
+    assert not lock.locked()
+
+
+@each_export
+@pytest.mark.parametrize("kind", ["lock", "lease", "transaction"])
+def test_g1_a_collected_generator_cleans_up_under_its_lock(
+    client: Client, name: str, kind: str, form: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    def manager() -> Any:
+        lock = client.lock(name)
+        if kind == "lease":
+            return lock.acquire()
+        return lock if kind == "lock" else lock.transaction(mock.MagicMock())
+
+    async def main() -> None:
+        await start_export(manager, was_held, form)
+        await collect()
+
+    was_held = list[bool]()
+    asyncio.run(main())
+    assert was_held == [True] and not client.lock(name).locked()
+    assert name not in caplog.text
+
+
+def test_g7_a_collected_generator_that_its_loop_never_closes_releases(client: Client) -> None:
+    lock, loop = client.lock("a"), asyncio.new_event_loop()
+    export = loop.run_until_complete(start_export(lambda: client.lock("a"), [], "blocking"))
+    loop.close()
+    del export
+    gc.collect()
+    gc.collect()
+    lock.acquire(timeout=HANG_TIMEOUT).release()

@@ -32,6 +32,17 @@ Method = TypeVar("Method", bound=Callable[..., Any])
 _STACK_ENTRIES = ExitStack.enter_context.__code__, AsyncExitStack.enter_async_context.__code__
 
 
+class WhenFreed(functools.partial[None]):
+    """A call that a ``__del__`` stores in its object, so that it only runs once Python frees both.
+
+    In a reference cycle, Python calls ``__del__`` and closes generators in any order, and asyncio
+    closes its generators even later. So at ``__del__``, a generator may still be inside its block.
+    """
+
+    def __del__(self) -> None:
+        self()
+
+
 class ExitGuard(functools.partial[Any]):
     """The exit method of one block. It is a ``partial``, so that no traceback keeps it alive."""
 
@@ -45,7 +56,7 @@ class ExitGuard(functools.partial[Any]):
 
     def __del__(self) -> None:
         if self.when_dropped is not None and not self.is_in_stack:
-            self.when_dropped()
+            self._clean_up = WhenFreed(self.when_dropped)
 
 
 class _ExitDescriptor:

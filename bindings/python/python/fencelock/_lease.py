@@ -13,7 +13,7 @@ from ._aio import bridge, no_op, register_lease, run, run_uncancellable, running
 from ._arguments import internal_init
 from ._enclosing import EnclosingBlock, enter_block
 from ._errors import Closed, FencelockError, Forked, LockLost, Unavailable
-from ._exit_guard import claim_exit, guarded_exit
+from ._exit_guard import WhenFreed, claim_exit, guarded_exit
 from ._python310 import Self, add_note, cancelling, uncancel
 from ._transactional import Transactional
 from ._wait import wait
@@ -95,13 +95,8 @@ class Lease(Transactional):
         register_lease(self)
 
     def __del__(self) -> None:
-        if hasattr(self, "_native") and self._is_open() and self._native.keep():
-            _log.warning(
-                'lock "%s" stays held: its lease was dropped without release(). '
-                "Write `with lock:`, or keep the lease and release it",
-                self.name,
-                stacklevel=2,
-            )
+        if hasattr(self, "_native") and self._is_open():
+            self._keep = WhenFreed(_keep_forgotten, self._native)
 
     @property
     def name(self) -> str:
@@ -349,6 +344,16 @@ class Lease(Transactional):
     def __repr__(self) -> str:
         state = "held" if self._is_open() else "not held"
         return f"<fencelock.Lease {self.name!r} token={self.token} {state}>"
+
+
+def _keep_forgotten(native: _native.Lease) -> None:
+    if native.held and native.keep():
+        _log.warning(
+            'lock "%s" stays held: its lease was dropped without release(). '
+            "Write `with lock:`, or keep the lease and release it",
+            native.name,
+            stacklevel=3,
+        )
 
 
 def wait_for_lease(call: _native.Call, make: Callable[[Any], Wrapped]) -> Wrapped:
