@@ -3,12 +3,12 @@
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 
 import psycopg
 import pytest
 
-from fencelock import Client, LockLost
+from fencelock import Client, Lease, LockLost, current_lease
 from scenario_drivers import DriverShop
 from scenario_targets import Store
 
@@ -40,6 +40,34 @@ def test_g6_a_wrapper_that_keeps_its_lease_can_end_on_another_holders_thread(
         with ExitStack() as stack:
             pool.submit(stack.enter_context, moved).result()
         assert (moved.lease.held, local.lease.held) == (False, True)
+
+
+def test_g6_threads_can_share_a_contextmanager_around_a_block(client: Client) -> None:
+    lock = client.lock("a", limit=2)
+
+    @contextmanager
+    def wrapper() -> Iterator[Lease]:
+        with lock as lease:
+            yield lease
+
+    with ThreadPoolExecutor(1) as pool, ExitStack() as stack:
+        moved = pool.submit(stack.enter_context, wrapper()).result()
+        with wrapper() as local:
+            stack.close()
+            assert (moved.held, local.held) == (False, True)
+    assert not lock.locked()
+
+
+def test_g3_a_nested_block_finds_the_token_of_its_name(
+    client: Client, name: str, store: Store
+) -> None:
+    first, second = f"{name}/1", f"{name}/2"
+    with (
+        psycopg.connect(DriverShop(store).dsn) as db,
+        client.lock_all([first, second]).transaction(db),
+        client.lock(second).transaction(db),
+    ):
+        assert current_lease().tokens[second] == client.inspect(second).holders[0].token
 
 
 def test_g2_a_block_around_a_generators_loop_reports_a_loss(client: Client) -> None:
