@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import functools
-import inspect
-import logging
 import math
 from collections.abc import Callable, Coroutine
 from datetime import timedelta
@@ -15,18 +13,16 @@ from . import _exit, _native
 from ._aio import run, used_by_running_loop
 from ._arguments import check_option_names, internal_init
 from ._caller import active_trace, current_owner, link
+from ._decorators import decorate
 from ._enclosing import EnclosingBlock, check_no_self_wait
-from ._errors import InvalidArgument, LockTimeout, NotOwner
+from ._errors import InvalidArgument, NotOwner
 from ._exit_guard import ExitGuard, carrying_exit, claim_exit, running_generator
-from ._generators import defers_generator, is_generator
 from ._hold import DETACHED, RELEASED, Hold, Owned
 from ._info import LockInfo, from_json
 from ._lease import Lease, wait_for_lease, wait_for_lease_async
 from ._template import NameTemplate
 from ._transactional import Transactional
 from ._wait import LOCK_TIMEOUT, Timeout, wait
-
-_log = logging.getLogger("fencelock")
 
 Arguments = ParamSpec("Arguments")
 Result = TypeVar("Result")
@@ -359,7 +355,7 @@ class Lock(Transactional):
         raises TypeError if a wrapper such as ``contextmanager`` would run its generator later,
         which fencelock only sees if the wrapper uses ``functools.wraps``.
         """
-        return self._decorate(function, skips=False)
+        return decorate(self, function, skips=False)
 
     @overload
     def skip_if_locked(
@@ -385,49 +381,7 @@ class Lock(Transactional):
         still raises Unavailable in an outage, and any error of the function.
         """
         lock = self._derive(self._native.names, timeout=self._native.timeout or 0)
-        return lock._decorate(function, skips=True)
-
-    def _decorate(self, function: Callable[..., Any], skips: bool) -> Callable[..., Any]:
-        no_generator = f'lock "{self._name}": a generator can\'t be decorated; use `with` inside it'
-        if is_generator(function):
-            raise TypeError(no_generator)
-        lock_for = self._for_calls_of(function)
-
-        def checked(result: object) -> object:
-            if defers_generator(function, result):
-                raise TypeError(no_generator)
-            return result
-
-        @functools.wraps(function)
-        def locked(*args: Any, **kwargs: Any) -> Any:
-            lock, lease, result = lock_for(args, kwargs), None, None
-            try:
-                with lock as lease:
-                    result = checked(function(*args, **kwargs))
-            except LockTimeout as error:
-                if lease is not None or not skips:
-                    raise
-                _log.info("%s; the call is skipped", error)
-            if inspect.iscoroutine(result):
-                result.close()
-                raise TypeError(
-                    f'lock "{self._name}": {function} returned a coroutine, which would run '
-                    "without the lock; decorate the `async def` itself"
-                )
-            return result
-
-        @functools.wraps(function)
-        async def locked_async(*args: Any, **kwargs: Any) -> Any:
-            lock, lease = lock_for(args, kwargs), None
-            try:
-                async with lock as lease:
-                    return checked(await function(*args, **kwargs))
-            except LockTimeout as error:
-                if lease is not None or not skips:
-                    raise
-                _log.info("%s; the call is skipped", error)
-
-        return locked_async if inspect.iscoroutinefunction(function) else locked
+        return decorate(lock, function, skips=True)
 
     def _for_calls_of(self, function: Callable[..., object]) -> Callable[[Any, Any], Lock]:
         """Returns a function that finds the lock for the arguments of a call."""
