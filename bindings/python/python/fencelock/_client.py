@@ -11,10 +11,10 @@ from . import _exit, _native
 from ._aio import no_op, run, run_uncancellable
 from ._arguments import check_option_names, internal_init
 from ._caller import active_trace
-from ._hold import Owned
 from ._info import Guarantee, LockInfo, Stats, from_json
 from ._lease import Lease, wait_for_lease, wait_for_lease_async
 from ._lock import Lock
+from ._owned import Owners
 from ._python310 import Self, Unpack
 from ._wait import wait
 
@@ -136,7 +136,7 @@ class Client:
     @internal_init(_native.Client, "fencelock.connect(url)")
     def __init__(self, native: _native.Client) -> None:
         self._native = native
-        self._holds: WeakKeyDictionary[object, Owned] = WeakKeyDictionary()
+        self._holds: Owners = WeakKeyDictionary()
 
     def lock(self, name: str, **options: Unpack[LockOptions]) -> Lock:
         """Creates a lock, without acquiring it or doing any I/O.

@@ -4,23 +4,12 @@ import math
 import weakref
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from typing import Any, TypeAlias
 
 from . import _native
 from ._caller import current_owner
 from ._errors import FencelockError, InvalidArgument, LockLost
 from ._lease import Lease, Lost
-
-Owned: TypeAlias = dict[str, list[Any]]
-"""The leases of one task or thread by name, oldest first.
-
-It has no mutex, because a signal handler may use locks while its thread changes the table.
-"""
-
-DETACHED = ""
-"""The key of the latest detached hold, for which the owner may still call ``release``."""
-RELEASED = "\0"
-"""The key of the open blocks whose body has called ``lock.release()``, the latest call last."""
+from ._owned import Owned
 
 
 class Hold(Lease):
@@ -36,8 +25,8 @@ class Hold(Lease):
 
     def _open_holds(self) -> list["Hold"]:
         """Returns the unreleased holds on this lease."""
-        holds = self._owned.get(self.name, []).copy()
-        return [hold for hold in holds if hold._native is self._native]
+        holds = self._owned.leases.get(self.name, []).copy()
+        return [hold for hold in holds if isinstance(hold, Hold) and hold._native is self._native]
 
     def _belongs_to_other_context(self) -> bool:
         """Returns True if only blocks outside the caller's context hold this lease.
@@ -88,16 +77,12 @@ class Hold(Lease):
             )
         with super()._detaching():
             yield
-        self._owned.pop(self.name, None)
-        self._owned[DETACHED] = [self]
+        self._owned.note_detached(self)
 
     def _release_call(self, ends_block: bool) -> _native.Call | None:
         call = self._native.release(ends_block)  # first, because it raises in a forked child
         if not self._is_released:
-            with suppress(KeyError, ValueError):
-                self._owned[self.name].remove(self)
-            if not self._owned.get(self.name):
-                self._owned.pop(self.name, None)
+            self._owned.remove(self)
             self._is_last = not self._open_holds()
             self._is_released = True
             if not self._is_last:

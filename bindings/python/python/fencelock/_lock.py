@@ -17,9 +17,10 @@ from ._decorators import decorate
 from ._enclosing import EnclosingBlock, check_no_self_wait
 from ._errors import InvalidArgument, NotOwner
 from ._exit_guard import ExitGuard, carrying_exit, claim_exit, running_generator
-from ._hold import DETACHED, RELEASED, Hold, Owned
+from ._hold import Hold
 from ._info import LockInfo, from_json
 from ._lease import Lease, wait_for_lease, wait_for_lease_async
+from ._owned import Owned, Owners
 from ._template import NameTemplate
 from ._transactional import Transactional
 from ._wait import LOCK_TIMEOUT, Timeout, wait
@@ -64,7 +65,7 @@ class Lock(Transactional):
         client: _native.Client,
         names: list[str],
         options: dict[str, Any],
-        holds: WeakKeyDictionary[object, Owned] | None = None,
+        holds: Owners | None = None,
     ) -> None:
         self._client = client
         self._options = options
@@ -73,7 +74,6 @@ class Lock(Transactional):
         self._limit = math.inf if options.get("shared") else options.get("limit") or 1
         self._is_reentrant = holds is not None
         # Reentrant locks share their client's table, so that two objects of one name agree.
-        # A forgotten lease warns when its owner or this table is gone.
         self._leases = WeakKeyDictionary() if holds is None else holds
         # The open blocks, each with the task or thread that entered it.
         self._open: list[tuple[object, Lease]] = []
@@ -221,16 +221,17 @@ class Lock(Transactional):
     def _wrap(self, owner: object, native: _native.Lease) -> Lease:
         """Records a new lease of the owner, and forgets the owner's leases that have ended."""
         link(native)
-        owned, latest = self._leases.setdefault(owner, {}), self._latest_hold(owner)
+        owned = self._leases.get(owner) or self._leases.setdefault(owner, Owned())
+        latest = self._latest_hold(owner)
         # The outer code of a reentrant lock must still get LockLost when it releases.
         lost = latest._open_holds() if latest and latest._is_lost() else []
-        leases = [old for old in owned.get(self._name, ()) if old._native.held or old in lost]
+        kept = [old for old in owned.leases.get(self._name, ()) if old._native.held or old in lost]
         if self._is_reentrant:
             lease: Lease = Hold(native, self._client, self._limit, owner, owned)
         else:
             lease = Lease(native, self._client, self._limit)
         self._return_to_block(lease, owner, owned)
-        owned[self._name] = [*leases, lease]
+        owned.leases[self._name] = [*kept, lease]
         return lease
 
     def _reenter(self, owner: object) -> Hold | None:
@@ -256,7 +257,7 @@ class Lock(Transactional):
         try:
             hold = Hold(outer._native, self._client, outer._limit, owner, outer._owned)
             self._return_to_block(hold, owner, outer._owned)
-            outer._owned.setdefault(self._name, []).append(hold)
+            outer._owned.leases.setdefault(self._name, []).append(hold)
             return hold
         except BaseException:  # from a signal handler
             if hold is not None:
@@ -276,9 +277,8 @@ class Lock(Transactional):
 
     def _unreleased(self, owner: object) -> list[Lease]:
         """Returns the leases that the owner has yet to release, oldest first."""
-        owned = self._leases.get(owner, {})
-        leases = owned.get(self._name) or owned.get(DETACHED, [])
-        return [each for each in leases if each.name == self._name and not each._is_released]
+        owned = self._leases.get(owner)
+        return owned.unreleased(self._name) if owned else []
 
     def release(self) -> None:
         """Undoes the latest acquire of the current task or thread.
@@ -304,9 +304,7 @@ class Lock(Transactional):
             )
         if (block := leases[-1]._block) and block.awaits_lock_exit:
             block.released_in = self._name, running_generator()
-            owned = self._leases[owner]
-            others = [b for b in owned.get(RELEASED, ()) if b.awaits_lock_exit and b is not block]
-            owned[RELEASED] = [*others, block]
+            self._leases[owner].note_released(block)
         return leases[-1]
 
     def _return_to_block(self, lease: Lease, owner: object, owned: Owned) -> None:
@@ -315,7 +313,8 @@ class Lock(Transactional):
         Both calls must come from the same generator, if any, because the thread serves other
         callers between its steps. A lease that then gets its own block leaves this one.
         """
-        for block in reversed(owned.get(RELEASED, ())):
+        for block in reversed(owned.released_blocks):
+            assert block.released_in is not None
             name, generator = block.released_in
             if name != self._name or not block.awaits_lock_exit or self._lease_of(block, owner):
                 continue
