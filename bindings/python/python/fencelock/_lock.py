@@ -7,20 +7,20 @@ import math
 from collections.abc import Callable, Coroutine
 from datetime import timedelta
 from typing import Any, Literal, NoReturn, ParamSpec, TypeVar, overload
-from weakref import WeakKeyDictionary
 
 from . import _exit, _native
 from ._aio import run, used_by_running_loop
 from ._arguments import check_option_names, internal_init
 from ._caller import active_trace, current_owner, link
 from ._decorators import decorate
-from ._enclosing import EnclosingBlock, check_no_self_wait
-from ._errors import InvalidArgument, NotOwner
-from ._exit_guard import ExitGuard, carrying_exit, claim_exit, running_generator
-from ._hold import Hold
+from ._enclosing import check_no_self_wait
+from ._errors import InvalidArgument
+from ._exit_guard import carrying_exit, claim_exit
+from ._holders import Holders
 from ._info import LockInfo, from_json
 from ._lease import Lease, wait_for_lease, wait_for_lease_async
-from ._owned import Owned, Owners
+from ._open_blocks import OpenBlocks
+from ._owned import Owners
 from ._template import NameTemplate
 from ._transactional import Transactional
 from ._wait import LOCK_TIMEOUT, Timeout, wait
@@ -72,11 +72,9 @@ class Lock(Transactional):
         self._native = client.lock(names, options)
         self._name = self._native.name
         self._limit = math.inf if options.get("shared") else options.get("limit") or 1
-        self._is_reentrant = holds is not None
-        # Reentrant locks share their client's table, so that two objects of one name agree.
-        self._leases = WeakKeyDictionary() if holds is None else holds
-        # The open blocks, each with the task or thread that entered it.
-        self._open: list[tuple[object, Lease]] = []
+        self._holds = holds  # None unless the lock is reentrant
+        self._holders = Holders(client, self._name, self._limit, options.get("renew", True), holds)
+        self._open = OpenBlocks(self._holders)
 
     @property
     def name(self) -> str:
@@ -86,7 +84,7 @@ class Lock(Transactional):
     @property
     def held(self) -> bool:
         """True while the current task or thread holds the lock through this object. No I/O."""
-        return any(lease.held for lease in self._unreleased(current_owner()))
+        return any(lease.held for lease in self._holders.unreleased(current_owner()))
 
     @overload
     def acquire(self, blocking: Literal[True] | None = None, timeout: Timeout = ...) -> Lease: ...
@@ -120,7 +118,7 @@ class Lock(Transactional):
         owner, timeout = current_owner(), self._check_timeout(blocking, timeout)
         if blocking is False:
             return self.try_acquire() or False
-        return self._reenter(owner) or self._wait(owner, timeout)
+        return self._holders.reenter(owner) or self._wait(owner, timeout)
 
     def _wait(self, owner: object, timeout: Timeout) -> Lease:
         call = self._acquire_call(timeout)
@@ -161,7 +159,7 @@ class Lock(Transactional):
         return self._acquire_async(owner, timeout)
 
     async def _acquire_async(self, owner: object, timeout: Timeout) -> Lease:
-        if hold := self._reenter(owner):
+        if hold := self._holders.reenter(owner):
             return hold
         if (self._native.timeout if timeout is LOCK_TIMEOUT else timeout) is None:
             check_no_self_wait(self._client, self._native.names, self._limit, is_async=True)
@@ -190,9 +188,9 @@ class Lock(Transactional):
         same errors, except LockTimeout.
         """
         owner = current_owner()
-        if self._cannot_reenter(owner):
+        if self._holders.cannot_reenter(owner):
             return None
-        return self._reenter(owner) or wait_for_lease(
+        return self._holders.reenter(owner) or wait_for_lease(
             self._try_acquire_call(), lambda native: native and self._wrap(owner, native)
         )
 
@@ -201,9 +199,9 @@ class Lock(Transactional):
         return self._try_acquire_async(current_owner(), None)
 
     async def _try_acquire_async(self, owner: object, busy: Result) -> Lease | Result:
-        if self._cannot_reenter(owner):
+        if self._holders.cannot_reenter(owner):
             return busy
-        if hold := self._reenter(owner):
+        if hold := self._holders.reenter(owner):
             return hold
         return await wait_for_lease_async(
             self._try_acquire_call(),
@@ -219,66 +217,8 @@ class Lock(Transactional):
         return self._native.try_acquire(active_trace())
 
     def _wrap(self, owner: object, native: _native.Lease) -> Lease:
-        """Records a new lease of the owner, and forgets the owner's leases that have ended."""
         link(native)
-        owned = self._leases.get(owner) or self._leases.setdefault(owner, Owned())
-        latest = self._latest_hold(owner)
-        # The outer code of a reentrant lock must still get LockLost when it releases.
-        lost = latest._open_holds() if latest and latest._is_lost() else []
-        kept = [old for old in owned.leases.get(self._name, ()) if old._native.held or old in lost]
-        if self._is_reentrant:
-            lease: Lease = Hold(native, self._client, self._limit, owner, owned)
-        else:
-            lease = Lease(native, self._client, self._limit)
-        self._return_to_block(lease, owner, owned)
-        owned.leases[self._name] = [*kept, lease]
-        return lease
-
-    def _reenter(self, owner: object) -> Hold | None:
-        """Adds a hold if the owner has this reentrant lock. Raises LockLost after a loss."""
-        outer, hold = self._latest_hold(owner), None
-        if outer is None:
-            return None
-        if self._is_upgrade(outer):
-            raise InvalidArgument(
-                f'lock "{self._name}": this task or thread would wait for itself, because it '
-                "already holds a lease that others can share; release that first"
-            )
-        if outer._belongs_to_other_context():
-            raise InvalidArgument(
-                f'lock "{self._name}": this task or thread holds it for a block in another '
-                "context, such as another request's dependency. Use `client.lock` instead of "
-                "`client.rlock` for a block around a `yield`"
-            )
-        if not outer._native.held:
-            if self._options.get("renew", True):  # otherwise the owner may have let it expire
-                outer._check_may_replace()
-            return None
-        try:
-            hold = Hold(outer._native, self._client, outer._limit, owner, outer._owned)
-            self._return_to_block(hold, owner, outer._owned)
-            outer._owned.leases.setdefault(self._name, []).append(hold)
-            return hold
-        except BaseException:  # from a signal handler
-            if hold is not None:
-                hold._release_if_held()
-            raise
-
-    def _is_upgrade(self, hold: Hold) -> bool:
-        return hold._limit > self._limit and hold._native.held
-
-    def _cannot_reenter(self, owner: object) -> bool:
-        hold = self._latest_hold(owner)
-        return hold is not None and (self._is_upgrade(hold) or hold._belongs_to_other_context())
-
-    def _latest_hold(self, owner: object) -> Hold | None:
-        holds = self._unreleased(owner) if self._is_reentrant else ()
-        return holds[-1] if holds and isinstance(holds[-1], Hold) else None
-
-    def _unreleased(self, owner: object) -> list[Lease]:
-        """Returns the leases that the owner has yet to release, oldest first."""
-        owned = self._leases.get(owner)
-        return owned.unreleased(self._name) if owned else []
+        return self._holders.add(owner, native)
 
     def release(self) -> None:
         """Undoes the latest acquire of the current task or thread.
@@ -287,46 +227,11 @@ class Lock(Transactional):
         from another task or thread, keep the lease and call ``lease.release()``. The other errors
         are those of ``Lease.release``.
         """
-        self._lease_to_release().release()
+        self._holders.begin_release(current_owner()).release()
 
     def release_async(self) -> Coroutine[Any, Any, None]:
         """``release`` for asyncio. If it is cancelled, it continues in the background."""
-        return self._lease_to_release().release_async()
-
-    def _lease_to_release(self) -> Lease:
-        owner = current_owner()
-        leases = self._unreleased(owner)
-        if not leases:
-            raise NotOwner(
-                f'lock "{self._name}": it was already released, or its acquire failed. If another '
-                "task, thread or lock object acquired it, keep that lease, and call "
-                "`lease.release()` or `await lease.release_async()`"
-            )
-        if (block := leases[-1]._block) and block.awaits_lock_exit:
-            block.released_in = self._name, running_generator()
-            self._leases[owner].note_released(block)
-        return leases[-1]
-
-    def _return_to_block(self, lease: Lease, owner: object, owned: Owned) -> None:
-        """Gives a new lease to the block whose body has released, as ``Condition.wait`` does.
-
-        Both calls must come from the same generator, if any, because the thread serves other
-        callers between its steps. A lease that then gets its own block leaves this one.
-        """
-        for block in reversed(owned.released_blocks):
-            assert block.released_in is not None
-            name, generator = block.released_in
-            if name != self._name or not block.awaits_lock_exit or self._lease_of(block, owner):
-                continue
-            # `wait_for` may finish the acquire in another task, which doesn't show the generator.
-            if generator == running_generator() or owner is not current_owner():
-                block.hold(lease)
-                lease._block = block
-                return
-
-    def _lease_of(self, block: EnclosingBlock, owner: object) -> Lease | None:
-        leases = [each for each in self._unreleased(owner) if each._block is block]
-        return leases[0] if leases else None
+        return self._holders.begin_release(current_owner()).release_async()
 
     def locked(self) -> bool:
         """Returns True unless the lock is free. The result may be out of date when you read it."""
@@ -392,14 +297,13 @@ class Lock(Transactional):
 
     def _derive(self, names: list[str], **changed_options: Any) -> Lock:
         """Returns a lock of the same kind and options, with other names."""
-        holds = self._leases if self._is_reentrant else None
-        return Lock(self._client, names, self._options | changed_options, holds)
+        return Lock(self._client, names, self._options | changed_options, self._holds)
 
     def _as_lock(self) -> Lock:
         return self
 
     def _native_for_fence(self) -> _native.Lock | _native.Lease:
-        hold = self._latest_hold(current_owner())
+        hold = self._holders.latest_hold(current_owner())
         return hold._native if hold and hold._native.held else self._native
 
     def __enter__(self) -> Lease:
@@ -409,18 +313,18 @@ class Lock(Transactional):
             lease = self.acquire()
             lease._enter_block()
             if guard is not None:
-                guard.when_dropped = functools.partial(self._release_if_held, lease)
-            self._add_block(owner, lease, guard)
+                guard.when_dropped = functools.partial(self._open.clean_up, lease)
+            self._open.add(owner, lease, guard)
             return lease
         except BaseException:
             # A signal handler raised before the body began, so the block was not entered.
             if lease is not None:
-                self._release_if_held(lease)
+                self._open.clean_up(lease)
             raise
 
     @carrying_exit
     def __exit__(self, *exc_info: Any, entered: Lease | None = None) -> None:
-        self._remove_block(entered)._end_block(exc_info[1])
+        self._leave(entered)._end_block(exc_info[1])
 
     async def __aenter__(self) -> Lease:
         owner = current_owner()
@@ -428,54 +332,20 @@ class Lock(Transactional):
         lease = await self.acquire_async()
         try:
             lease._enter_task()
-            self._add_block(owner, lease, guard)
+            self._open.add(owner, lease, guard)
             return lease
         except BaseException:
-            self._release_if_held(lease)
+            self._open.clean_up(lease)
             raise
 
     @carrying_exit
     async def __aexit__(self, *exc_info: Any, entered: Lease | None = None) -> None:
-        await self._remove_block(entered).__aexit__(*exc_info)
+        await self._leave(entered).__aexit__(*exc_info)
 
-    def _add_block(self, owner: object, lease: Lease, guard: ExitGuard | None) -> None:
-        assert lease._block is not None
-        lease._block.awaits_lock_exit = True
-        if guard is not None:
-            guard.carry(lease)
-        self._open.append((owner, lease))
-
-    def _remove_block(self, entered: Lease | None) -> Lease:
-        """Removes the block that began with ``entered``, and returns the lease that it must end."""
-        # Other threads may add and remove their blocks meanwhile.
-        found = [block for block in self._open.copy() if block[1] is entered]
-        owner, lease = found[0] if found else self._innermost()
-        self._open.remove((owner, lease))
-        block = lease._block
-        assert block is not None
-        block.awaits_lock_exit = False
-        return (self._lease_of(block, owner) or lease) if block.released_in else lease
-
-    def _innermost(self) -> tuple[object, Lease]:
-        """Returns the block that an exit by hand ends, because such an exit carries no lease."""
-        owner, open_blocks = current_owner(), self._open.copy()
-        blocks = [block for block in open_blocks if block[0] == owner]
-        if not blocks and len(open_blocks) == 1:
-            # A framework may start a generator in one thread or task and end it in another.
-            blocks = open_blocks
-        if not blocks:
-            raise InvalidArgument(
-                f'lock "{self._name}": this block was entered in another task or thread; '
-                "use `with lock.acquire() as lease:` if a block moves between them"
-            )
-        return blocks[-1]
-
-    def _release_if_held(self, lease: Lease) -> None:
-        """Cleans up after a block, if a signal handler interrupted its end."""
-        for block in self._open.copy():
-            if block[1] is lease:
-                self._remove_block(lease)._release_if_held()
-        lease._release_if_held()
+    def _leave(self, entered: Lease | None) -> Lease:
+        """Closes the block that began with ``entered``, and returns the lease that it must end."""
+        block = self._open.find(entered) or self._open.innermost(current_owner())
+        return self._open.close(block)
 
     def __reduce__(self) -> NoReturn:
         raise TypeError(
@@ -484,4 +354,4 @@ class Lock(Transactional):
         )
 
     def __repr__(self) -> str:
-        return f"<fencelock.Lock {self._name!r}{' reentrant' if self._is_reentrant else ''}>"
+        return f"<fencelock.Lock {self._name!r}{'' if self._holds is None else ' reentrant'}>"

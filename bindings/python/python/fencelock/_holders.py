@@ -1,0 +1,132 @@
+"""Finds the lease of a task or thread, for ``lock.release()``, ``lock.held`` and reentrancy."""
+
+from weakref import WeakKeyDictionary
+
+from . import _native
+from ._caller import current_owner
+from ._enclosing import EnclosingBlock
+from ._errors import InvalidArgument, NotOwner
+from ._exit_guard import running_generator
+from ._hold import Hold
+from ._lease import Lease
+from ._owned import Owned, Owners
+
+
+class Holders:
+    """The tasks and threads that hold a lock through one lock object, with their leases.
+
+    Reentrant locks pass their client's table as ``holds``, so that two objects of one name agree.
+    """
+
+    def __init__(
+        self, client: _native.Client, name: str, limit: float, renews: bool, holds: Owners | None
+    ) -> None:
+        self.name = name
+        self._client = client
+        self._limit = limit
+        self._renews = renews
+        self._is_reentrant = holds is not None
+        self._owners: Owners = WeakKeyDictionary() if holds is None else holds
+
+    def add(self, owner: object, native: _native.Lease) -> Lease:
+        """Records a new lease of the owner, and forgets the owner's leases that have ended."""
+        owned = self._owners.get(owner) or self._owners.setdefault(owner, Owned())
+        latest = self.latest_hold(owner)
+        # The outer code of a reentrant lock must still get LockLost when it releases.
+        lost = latest._open_holds() if latest and latest._is_lost() else []
+        kept = [old for old in owned.leases.get(self.name, ()) if old._native.held or old in lost]
+        if self._is_reentrant:
+            lease: Lease = Hold(native, self._client, self._limit, owner, owned)
+        else:
+            lease = Lease(native, self._client, self._limit)
+        self._return_to_block(lease, owner, owned)
+        owned.leases[self.name] = [*kept, lease]
+        return lease
+
+    def unreleased(self, owner: object) -> list[Lease]:
+        """Returns the leases that the owner has yet to release, oldest first."""
+        owned = self._owners.get(owner)
+        return owned.unreleased(self.name) if owned else []
+
+    def begin_release(self, owner: object) -> Lease:
+        """Returns the lease that ``lock.release()`` ends, and notes the call in its block."""
+        leases = self.unreleased(owner)
+        if not leases:
+            raise NotOwner(
+                f'lock "{self.name}": it was already released, or its acquire failed. If another '
+                "task, thread or lock object acquired it, keep that lease, and call "
+                "`lease.release()` or `await lease.release_async()`"
+            )
+        if (block := leases[-1]._block) and block.awaits_lock_exit:
+            block.released_in = self.name, running_generator()
+            self._owners[owner].note_released(block)
+        return leases[-1]
+
+    # Reentrancy.
+
+    def reenter(self, owner: object) -> Hold | None:
+        """Adds a hold if the owner has this reentrant lock. Raises LockLost after a loss."""
+        outer, hold = self.latest_hold(owner), None
+        if outer is None:
+            return None
+        if self._is_upgrade(outer):
+            raise InvalidArgument(
+                f'lock "{self.name}": this task or thread would wait for itself, because it '
+                "already holds a lease that others can share; release that first"
+            )
+        if outer._belongs_to_other_context():
+            raise InvalidArgument(
+                f'lock "{self.name}": this task or thread holds it for a block in another '
+                "context, such as another request's dependency. Use `client.lock` instead of "
+                "`client.rlock` for a block around a `yield`"
+            )
+        if not outer._native.held:
+            if self._renews:  # otherwise the owner may have let it expire
+                outer._check_may_replace()
+            return None
+        try:
+            hold = Hold(outer._native, self._client, outer._limit, owner, outer._owned)
+            self._return_to_block(hold, owner, outer._owned)
+            outer._owned.leases.setdefault(self.name, []).append(hold)
+            return hold
+        except BaseException:  # from a signal handler
+            if hold is not None:
+                hold._release_if_held()
+            raise
+
+    def _is_upgrade(self, hold: Hold) -> bool:
+        return hold._limit > self._limit and hold._native.held
+
+    def cannot_reenter(self, owner: object) -> bool:
+        """Returns True if ``reenter`` would raise InvalidArgument."""
+        hold = self.latest_hold(owner)
+        return hold is not None and (self._is_upgrade(hold) or hold._belongs_to_other_context())
+
+    def latest_hold(self, owner: object) -> Hold | None:
+        """Returns the owner's latest unreleased hold, which only a reentrant lock has."""
+        holds = self.unreleased(owner) if self._is_reentrant else ()
+        return holds[-1] if holds and isinstance(holds[-1], Hold) else None
+
+    # Blocks whose body releases and acquires again.
+
+    def _return_to_block(self, lease: Lease, owner: object, owned: Owned) -> None:
+        """Gives a new lease to the block whose body has released, as ``Condition.wait`` does.
+
+        Both calls must come from the same generator, if any, because the thread serves other
+        callers between its steps. A lease that then gets its own block leaves this one.
+        """
+        for block in reversed(owned.released_blocks):
+            assert block.released_in is not None
+            name, generator = block.released_in
+            if name != self.name or not block.awaits_lock_exit or self.lease_of(block, owner):
+                continue
+            # `wait_for` may finish the acquire in another task, which doesn't show the generator.
+            if generator == running_generator() or owner is not current_owner():
+                block.hold(lease)
+                lease._block = block
+                return
+
+    def lease_of(self, block: EnclosingBlock, owner: object) -> Lease | None:
+        """Returns the owner's unreleased lease that belongs to the block."""
+        leases = [each for each in self.unreleased(owner) if each._block is block]
+        return leases[0] if leases else None

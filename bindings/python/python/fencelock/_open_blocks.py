@@ -1,0 +1,66 @@
+"""Finds the lease that the end of a ``with lock:`` or ``async with lock:`` must release."""
+
+from typing import TypeAlias
+
+from ._errors import InvalidArgument
+from ._exit_guard import ExitGuard
+from ._holders import Holders
+from ._lease import Lease
+
+Entry: TypeAlias = tuple[object, Lease]
+"""The task or thread that entered a block, and the lease with which the block began."""
+
+
+class OpenBlocks(list[Entry]):
+    """The open blocks of one lock object, oldest first.
+
+    Each search reads a copy, because threads and signal handlers add and remove blocks meanwhile.
+    """
+
+    __slots__ = ("_holders",)
+
+    def __init__(self, holders: Holders) -> None:
+        self._holders = holders
+
+    def add(self, owner: object, lease: Lease, guard: ExitGuard | None) -> None:
+        """Records a new block, and lets its guard carry the lease to the exit method."""
+        assert lease._block is not None
+        lease._block.awaits_lock_exit = True
+        if guard is not None:
+            guard.carry(lease)
+        self.append((owner, lease))
+
+    def find(self, entered: Lease | None) -> Entry | None:
+        """Returns the block that began with this lease."""
+        for owner, lease in self.copy():
+            if lease is entered:
+                return owner, lease
+        return None
+
+    def innermost(self, caller: object) -> Entry:
+        """Returns the block that an exit by hand ends, because such an exit carries no lease."""
+        entries = self.copy()
+        if own := [(owner, lease) for owner, lease in entries if owner == caller]:
+            return own[-1]
+        if len(entries) == 1:
+            # A framework may start a generator in one thread or task and end it in another.
+            return entries[0]
+        raise InvalidArgument(
+            f'lock "{self._holders.name}": this block was entered in another task or thread; '
+            "use `with lock.acquire() as lease:` if a block moves between them"
+        )
+
+    def close(self, entry: Entry) -> Lease:
+        """Removes a block and returns its lease, which is a new one if the body acquired again."""
+        owner, lease = entry
+        self.remove(entry)
+        block = lease._block
+        assert block is not None
+        block.awaits_lock_exit = False
+        return (self._holders.lease_of(block, owner) or lease) if block.released_in else lease
+
+    def clean_up(self, entered: Lease) -> None:
+        """Releases the lease of a block whose start or end a signal handler has interrupted."""
+        if entry := self.find(entered):
+            self.close(entry)._release_if_held()
+        entered._release_if_held()
