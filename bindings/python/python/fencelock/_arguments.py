@@ -2,7 +2,11 @@
 
 import functools
 from collections.abc import Callable, Iterable
+from datetime import timedelta
 from typing import Any, TypeVar, cast
+
+from ._errors import InvalidArgument
+from ._wait import LOCK_TIMEOUT, Timeout
 
 Init = TypeVar("Init", bound=Callable[..., None])
 
@@ -19,6 +23,22 @@ def check_option_names(function: str, options: Any, allowed: Iterable[str] = ())
         fix = _HINTS.get(name, "")
         raise TypeError(f"{function}() got an unexpected keyword argument {name!r}{fix}")
     return dict(options)
+
+
+def check_timeout(name: str, blocking: object, timeout: Timeout) -> Timeout:
+    """Returns the timeout of an acquire, after a check that it agrees with ``blocking``."""
+    if isinstance(timeout, timedelta):
+        timeout = timeout.total_seconds()
+    elif blocking is not None and timeout == -1:
+        timeout = None
+    if blocking is not None and not isinstance(blocking, bool):
+        raise TypeError(
+            f'lock "{name}": blocking must be True or False, not {blocking!r}. '
+            "To limit the wait, pass `timeout=`"
+        )
+    if blocking is False and timeout not in (LOCK_TIMEOUT, None, 0):
+        raise InvalidArgument(f'lock "{name}": pass either blocking=False or a timeout')
+    return timeout
 
 
 def internal_init(first: type, fix: str) -> Callable[[Init], Init]:

@@ -1,16 +1,15 @@
-"""The lock, with its methods, its blocks and its decorators."""
+"""The lock. `_holders` and `_open_blocks` keep track of its leases."""
 
 from __future__ import annotations
 
 import functools
 import math
 from collections.abc import Callable, Coroutine
-from datetime import timedelta
 from typing import Any, Literal, NoReturn, ParamSpec, TypeVar, overload
 
 from . import _exit, _native
 from ._aio import run, used_by_running_loop
-from ._arguments import check_option_names, internal_init
+from ._arguments import check_option_names, check_timeout, internal_init
 from ._caller import active_trace, current_owner, link
 from ._decorators import decorate
 from ._enclosing import check_no_self_wait
@@ -115,24 +114,10 @@ class Lock(Transactional):
         loop.
         """
         check_option_names("acquire", unknown)
-        owner, timeout = current_owner(), self._check_timeout(blocking, timeout)
+        owner, timeout = current_owner(), check_timeout(self._name, blocking, timeout)
         if blocking is False:
             return self.try_acquire() or False
         return self._holders.reenter(owner) or self._wait(owner, timeout)
-
-    def _wait(self, owner: object, timeout: Timeout) -> Lease:
-        call = self._acquire_call(timeout)
-        seconds = self._native.timeout if timeout is LOCK_TIMEOUT else timeout
-        if seconds is None:
-            check_no_self_wait(self._client, self._native.names, self._limit, is_async=False)
-        if seconds == 0 or not used_by_running_loop(self._name):
-            return wait_for_lease(call, functools.partial(self._wrap, owner))
-        if lease := self.try_acquire():
-            return lease
-        raise InvalidArgument(
-            f'lock "{self._name}": a task of this event loop uses it, and a blocking call would '
-            "stop that task: use `async with lock:` or `await lock.acquire_async()`"
-        )
 
     @overload
     def acquire_async(
@@ -153,33 +138,10 @@ class Lock(Transactional):
         It never blocks the loop, and a cancelled call leaves nothing behind.
         """
         check_option_names("acquire_async", unknown)
-        owner, timeout = current_owner(), self._check_timeout(blocking, timeout)
+        owner, timeout = current_owner(), check_timeout(self._name, blocking, timeout)
         if blocking is False:
             return self._try_acquire_async(owner, False)
         return self._acquire_async(owner, timeout)
-
-    async def _acquire_async(self, owner: object, timeout: Timeout) -> Lease:
-        if hold := self._holders.reenter(owner):
-            return hold
-        if (self._native.timeout if timeout is LOCK_TIMEOUT else timeout) is None:
-            check_no_self_wait(self._client, self._native.names, self._limit, is_async=True)
-        wrap = functools.partial(self._wrap, owner)
-        return await wait_for_lease_async(self._acquire_call(timeout), wrap, self._name)
-
-    def _check_timeout(self, blocking: object, timeout: Timeout) -> Timeout:
-        """Returns the timeout of an acquire, after a check that it agrees with ``blocking``."""
-        if isinstance(timeout, timedelta):
-            timeout = timeout.total_seconds()
-        elif blocking is not None and timeout == -1:
-            timeout = None
-        if blocking is not None and not isinstance(blocking, bool):
-            raise TypeError(
-                f'lock "{self._name}": blocking must be True or False, not {blocking!r}. '
-                "To limit the wait, pass `timeout=`"
-            )
-        if blocking is False and timeout not in (LOCK_TIMEOUT, None, 0):
-            raise InvalidArgument(f'lock "{self._name}": pass either blocking=False or a timeout')
-        return timeout
 
     def try_acquire(self) -> Lease | None:
         """Acquires the lock if it is free and has no waiters, else returns None.
@@ -197,28 +159,6 @@ class Lock(Transactional):
     def try_acquire_async(self) -> Coroutine[Any, Any, Lease | None]:
         """``try_acquire`` for asyncio. Cancel-safe. The owner is the task that calls it."""
         return self._try_acquire_async(current_owner(), None)
-
-    async def _try_acquire_async(self, owner: object, busy: Result) -> Lease | Result:
-        if self._holders.cannot_reenter(owner):
-            return busy
-        if hold := self._holders.reenter(owner):
-            return hold
-        return await wait_for_lease_async(
-            self._try_acquire_call(),
-            lambda native: busy if native is None else self._wrap(owner, native),
-        )
-
-    def _acquire_call(self, timeout: Timeout) -> _native.Call:
-        _exit.register()  # at each use, because this process may be a new fork
-        return self._native.acquire(timeout is LOCK_TIMEOUT, timeout, active_trace())
-
-    def _try_acquire_call(self) -> _native.Call:
-        _exit.register()
-        return self._native.try_acquire(active_trace())
-
-    def _wrap(self, owner: object, native: _native.Lease) -> Lease:
-        link(native)
-        return self._holders.add(owner, native)
 
     def release(self) -> None:
         """Undoes the latest acquire of the current task or thread.
@@ -242,6 +182,60 @@ class Lock(Transactional):
         """``locked`` for asyncio."""
         infos = [await run(self._client.inspect(name)) for name in self._native.names]
         return any(from_json(LockInfo, info).state != "free" for info in infos)
+
+    def __reduce__(self) -> NoReturn:
+        raise TypeError(
+            f'lock "{self._name}": a lock belongs to its client, so it can\'t be pickled. '
+            "Pass its name, and call `client.lock(name)` where you need it"
+        )
+
+    def __repr__(self) -> str:
+        return f"<fencelock.Lock {self._name!r}{'' if self._holds is None else ' reentrant'}>"
+
+    # Blocks. `_exit_guard` explains how an exit method gets the lease of its own entry.
+
+    def __enter__(self) -> Lease:
+        owner, lease = current_owner(), None
+        guard = claim_exit(self, owner)
+        try:
+            lease = self.acquire()
+            lease._enter_block()
+            if guard is not None:
+                guard.when_dropped = functools.partial(self._open.clean_up, lease)
+            self._open.add(owner, lease, guard)
+            return lease
+        except BaseException:
+            # A signal handler raised before the body began, so the block was not entered.
+            if lease is not None:
+                self._open.clean_up(lease)
+            raise
+
+    @carrying_exit
+    def __exit__(self, *exc_info: Any, entered: Lease | None = None) -> None:
+        self._leave(entered)._end_block(exc_info[1])
+
+    async def __aenter__(self) -> Lease:
+        owner = current_owner()
+        guard = claim_exit(self, owner)
+        lease = await self.acquire_async()
+        try:
+            lease._enter_task()
+            self._open.add(owner, lease, guard)
+            return lease
+        except BaseException:
+            self._open.clean_up(lease)
+            raise
+
+    @carrying_exit
+    async def __aexit__(self, *exc_info: Any, entered: Lease | None = None) -> None:
+        await self._leave(entered).__aexit__(*exc_info)
+
+    def _leave(self, entered: Lease | None) -> Lease:
+        """Closes the block that began with ``entered``, and returns the lease that it must end."""
+        block = self._open.find(entered) or self._open.innermost(current_owner())
+        return self._open.close(block)
+
+    # Decorators.
 
     def __call__(self, function: Callable[Arguments, Result]) -> Callable[Arguments, Result]:
         """Decorates a function, ``def`` or ``async def``. Each call runs in its own block.
@@ -299,59 +293,57 @@ class Lock(Transactional):
         """Returns a lock of the same kind and options, with other names."""
         return Lock(self._client, names, self._options | changed_options, self._holds)
 
+    # The steps of an acquire.
+
+    def _wait(self, owner: object, timeout: Timeout) -> Lease:
+        call = self._acquire_call(timeout)
+        seconds = self._native.timeout if timeout is LOCK_TIMEOUT else timeout
+        if seconds is None:
+            check_no_self_wait(self._client, self._native.names, self._limit, is_async=False)
+        if seconds == 0 or not used_by_running_loop(self._name):
+            return wait_for_lease(call, functools.partial(self._wrap, owner))
+        if lease := self.try_acquire():
+            return lease
+        raise InvalidArgument(
+            f'lock "{self._name}": a task of this event loop uses it, and a blocking call would '
+            "stop that task: use `async with lock:` or `await lock.acquire_async()`"
+        )
+
+    async def _acquire_async(self, owner: object, timeout: Timeout) -> Lease:
+        if hold := self._holders.reenter(owner):
+            return hold
+        if (self._native.timeout if timeout is LOCK_TIMEOUT else timeout) is None:
+            check_no_self_wait(self._client, self._native.names, self._limit, is_async=True)
+        wrap = functools.partial(self._wrap, owner)
+        return await wait_for_lease_async(self._acquire_call(timeout), wrap, self._name)
+
+    async def _try_acquire_async(self, owner: object, busy: Result) -> Lease | Result:
+        if self._holders.cannot_reenter(owner):
+            return busy
+        if hold := self._holders.reenter(owner):
+            return hold
+        return await wait_for_lease_async(
+            self._try_acquire_call(),
+            lambda native: busy if native is None else self._wrap(owner, native),
+        )
+
+    def _acquire_call(self, timeout: Timeout) -> _native.Call:
+        _exit.register()  # at each use, because this process may be a new fork
+        return self._native.acquire(timeout is LOCK_TIMEOUT, timeout, active_trace())
+
+    def _try_acquire_call(self) -> _native.Call:
+        _exit.register()
+        return self._native.try_acquire(active_trace())
+
+    def _wrap(self, owner: object, native: _native.Lease) -> Lease:
+        link(native)
+        return self._holders.add(owner, native)
+
+    # The hooks of `transaction`.
+
     def _as_lock(self) -> Lock:
         return self
 
     def _native_for_fence(self) -> _native.Lock | _native.Lease:
         hold = self._holders.latest_hold(current_owner())
         return hold._native if hold and hold._native.held else self._native
-
-    def __enter__(self) -> Lease:
-        owner, lease = current_owner(), None
-        guard = claim_exit(self, owner)
-        try:
-            lease = self.acquire()
-            lease._enter_block()
-            if guard is not None:
-                guard.when_dropped = functools.partial(self._open.clean_up, lease)
-            self._open.add(owner, lease, guard)
-            return lease
-        except BaseException:
-            # A signal handler raised before the body began, so the block was not entered.
-            if lease is not None:
-                self._open.clean_up(lease)
-            raise
-
-    @carrying_exit
-    def __exit__(self, *exc_info: Any, entered: Lease | None = None) -> None:
-        self._leave(entered)._end_block(exc_info[1])
-
-    async def __aenter__(self) -> Lease:
-        owner = current_owner()
-        guard = claim_exit(self, owner)
-        lease = await self.acquire_async()
-        try:
-            lease._enter_task()
-            self._open.add(owner, lease, guard)
-            return lease
-        except BaseException:
-            self._open.clean_up(lease)
-            raise
-
-    @carrying_exit
-    async def __aexit__(self, *exc_info: Any, entered: Lease | None = None) -> None:
-        await self._leave(entered).__aexit__(*exc_info)
-
-    def _leave(self, entered: Lease | None) -> Lease:
-        """Closes the block that began with ``entered``, and returns the lease that it must end."""
-        block = self._open.find(entered) or self._open.innermost(current_owner())
-        return self._open.close(block)
-
-    def __reduce__(self) -> NoReturn:
-        raise TypeError(
-            f'lock "{self._name}": a lock belongs to its client, so it can\'t be pickled. '
-            "Pass its name, and call `client.lock(name)` where you need it"
-        )
-
-    def __repr__(self) -> str:
-        return f"<fencelock.Lock {self._name!r}{'' if self._holds is None else ' reentrant'}>"
