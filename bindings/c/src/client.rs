@@ -62,7 +62,7 @@ pub unsafe extern "C" fn fencelock_connect_with(
         exit::release_at_exit();
         let client = client.required("client", ptr::null_mut())?;
         let url = url.optional("url")?.map(str::to_owned);
-        let options = options::get(options, options::client_defaults())?;
+        let options = options::of_client(options)?;
         // Not on the caller's thread, where a broken connection could raise SIGPIPE.
         client.write(pointer::from_arc(wait_on_runtime(OpenClient::connect(url, options))?)?);
         Ok(())

@@ -4,7 +4,7 @@ use std::ffi::{CString, c_char};
 use std::ptr;
 use std::sync::OnceLock;
 
-use fencelock::{CallTimeout, Error, ErrorKind, LockOptions, Result};
+use fencelock::{CallTimeout, Error, ErrorKind, Result};
 use fencelock_shared::handles::HandleTarget;
 use fencelock_shared::operation::wait;
 use fencelock_shared::{CancelToken, operation};
@@ -60,7 +60,7 @@ pub unsafe extern "C" fn fencelock_lock_new(
         let out = lock.required("lock", ptr::null_mut())?;
         let client = pointer::get(client.cast_const())?;
         let name = name.required("name")?;
-        let lock = client.lock([name], options::get(options, LockOptions::new())?)?;
+        let lock = client.lock([name], options::of_lock(options)?)?;
         out.write_object(Lock { lock, name: OnceLock::new() })
     })
 }
@@ -94,7 +94,7 @@ pub unsafe extern "C" fn fencelock_lock_all_new(
         let client = pointer::get(client.cast_const())?;
         // SAFETY: the caller promises that the array has `names_len` strings.
         let names = unsafe { text::array(names, names_len, "names")? };
-        let lock = client.lock(names, options::get(options, LockOptions::new())?)?;
+        let lock = client.lock(names, options::of_lock(options)?)?;
         out.write_object(Lock { lock, name: OnceLock::new() })
     })
 }

@@ -34,23 +34,38 @@ pub struct fencelock_lock_options {
     _private: (),
 }
 
+/// The options of a client. Core can't unset the sentinels' user, so it only gets the last value.
+#[derive(Clone, Default)]
+pub(crate) struct ClientValues {
+    options: ClientOptions,
+    sentinel_user: Option<String>,
+}
+
+/// The options of a lock. Core can't unset `limit` or `shared`, so it only gets their last values.
+#[derive(Clone, Default)]
+pub(crate) struct LockValues {
+    options: LockOptions,
+    limit: Option<u32>,
+    is_shared: bool,
+}
+
 /// The options so far, or the message about the first invalid value.
 pub(crate) struct OptionsBuilder<T>(Mutex<Result<T, String>>);
 
-impl HandleTarget for OptionsBuilder<ClientOptions> {
+impl HandleTarget for OptionsBuilder<ClientValues> {
     const TYPE_NAME: &'static str = "client options";
 }
 
-impl HandleTarget for OptionsBuilder<LockOptions> {
+impl HandleTarget for OptionsBuilder<LockValues> {
     const TYPE_NAME: &'static str = "lock options";
 }
 
 impl Opaque for fencelock_client_options {
-    type Value = OptionsBuilder<ClientOptions>;
+    type Value = OptionsBuilder<ClientValues>;
 }
 
 impl Opaque for fencelock_lock_options {
-    type Value = OptionsBuilder<LockOptions>;
+    type Value = OptionsBuilder<LockValues>;
 }
 
 impl<T: Clone> OptionsBuilder<T> {
@@ -72,7 +87,7 @@ impl<T: Clone> OptionsBuilder<T> {
 }
 
 /// Returns the options behind a pointer, or the defaults for null.
-pub(crate) fn get<P, T>(options: *const P, defaults: T) -> Result<T>
+fn get<P, T>(options: *const P, defaults: T) -> Result<T>
 where
     P: Opaque<Value = OptionsBuilder<T>>,
     T: Clone,
@@ -93,8 +108,34 @@ where
     });
 }
 
-pub(crate) fn client_defaults() -> ClientOptions {
-    ClientOptions::new().language("c")
+fn set_client(
+    options: *mut fencelock_client_options,
+    change: impl FnOnce(ClientOptions) -> Result<ClientOptions>,
+) {
+    set(options, |values| Ok(ClientValues { options: change(values.options)?, ..values }));
+}
+
+fn set_lock(
+    options: *mut fencelock_lock_options,
+    change: impl FnOnce(LockOptions) -> Result<LockOptions>,
+) {
+    set(options, |values| Ok(LockValues { options: change(values.options)?, ..values }));
+}
+
+pub(crate) fn of_client(options: *const fencelock_client_options) -> Result<ClientOptions> {
+    let ClientValues { mut options, sentinel_user } = get(options, ClientValues::default())?;
+    if let Some(user) = sentinel_user {
+        options = options.sentinel_user(user);
+    }
+    Ok(options.language("c"))
+}
+
+pub(crate) fn of_lock(options: *const fencelock_lock_options) -> Result<LockOptions> {
+    let LockValues { mut options, limit, is_shared } = get(options, LockValues::default())?;
+    if let Some(limit) = limit {
+        options = options.limit(limit);
+    }
+    Ok(if is_shared { options.shared() } else { options })
 }
 
 /// Creates options with all defaults.
@@ -102,7 +143,7 @@ pub(crate) fn client_defaults() -> ClientOptions {
 /// @return To be freed with fencelock_client_options_free(); NULL if 16 million objects are open.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_client_options_new() -> *mut fencelock_client_options {
-    value_or(ptr::null_mut(), || pointer::new(OptionsBuilder::new(client_defaults())))
+    value_or(ptr::null_mut(), || pointer::new(OptionsBuilder::new(ClientValues::default())))
 }
 
 /// Frees options. NULL and freed options have no effect.
@@ -119,7 +160,7 @@ pub extern "C" fn fencelock_client_options_set_connect_timeout_ms(
     options: *mut fencelock_client_options,
     connect_timeout_ms: i64,
 ) {
-    set(options, |o: ClientOptions| {
+    set_client(options, |o| {
         let limit = duration::from_millis(
             connect_timeout_ms,
             "connect_timeout",
@@ -138,7 +179,7 @@ pub extern "C" fn fencelock_client_options_set_request_timeout_ms(
     options: *mut fencelock_client_options,
     request_timeout_ms: i64,
 ) {
-    set(options, |o: ClientOptions| {
+    set_client(options, |o| {
         let limit = duration::from_millis(
             request_timeout_ms,
             "request_timeout",
@@ -157,7 +198,7 @@ pub extern "C" fn fencelock_client_options_set_lazy(
     options: *mut fencelock_client_options,
     lazy: bool,
 ) {
-    set(options, |o: ClientOptions| Ok(o.lazy(lazy)));
+    set_client(options, |o| Ok(o.lazy(lazy)));
 }
 
 /// Sets how many replicas must acknowledge an acquire or a renewal before it counts (Redis).
@@ -168,7 +209,7 @@ pub extern "C" fn fencelock_client_options_set_replicas(
     options: *mut fencelock_client_options,
     replicas: u32,
 ) {
-    set(options, |o: ClientOptions| Ok(o.replicas(replicas)));
+    set_client(options, |o| Ok(o.replicas(replicas)));
 }
 
 /// Makes each acquire wait for one replica if any is online and has reported its progress
@@ -177,7 +218,7 @@ pub extern "C" fn fencelock_client_options_set_replicas(
 pub extern "C" fn fencelock_client_options_set_replicas_auto(
     options: *mut fencelock_client_options,
 ) {
-    set(options, |o: ClientOptions| Ok(o.replicas(Replicas::Auto)));
+    set_client(options, |o| Ok(o.replicas(Replicas::Auto)));
 }
 
 /// Sets the longest ttl that a lock may have (Redis quorum). A restarted or flushed server doesn't
@@ -189,7 +230,7 @@ pub extern "C" fn fencelock_client_options_set_longest_ttl_ms(
     options: *mut fencelock_client_options,
     longest_ttl_ms: i64,
 ) {
-    set(options, |o: ClientOptions| {
+    set_client(options, |o| {
         let longest =
             duration::from_millis(longest_ttl_ms, "longest_ttl", duration::LONGEST_TTL_RANGE)?;
         Ok(o.longest_ttl(longest))
@@ -206,7 +247,7 @@ pub unsafe extern "C" fn fencelock_client_options_set_prefix(
 ) {
     // SAFETY: see the header's preamble on strings.
     let prefix = unsafe { StrArg::new(prefix) };
-    set(options, |o: ClientOptions| Ok(o.prefix(prefix.required("prefix")?)));
+    set_client(options, |o| Ok(o.prefix(prefix.required("prefix")?)));
 }
 
 /// Sets the database and collection for the locks (MongoDB).
@@ -219,7 +260,7 @@ pub unsafe extern "C" fn fencelock_client_options_set_collection(
 ) {
     // SAFETY: see the header's preamble on strings.
     let collection = unsafe { StrArg::new(collection) };
-    set(options, |o: ClientOptions| Ok(o.collection(collection.required("collection")?)));
+    set_client(options, |o| Ok(o.collection(collection.required("collection")?)));
 }
 
 /// Sets the parent node of the locks (ZooKeeper), below the chroot of the URL.
@@ -232,7 +273,7 @@ pub unsafe extern "C" fn fencelock_client_options_set_root(
 ) {
     // SAFETY: see the header's preamble on strings.
     let root = unsafe { StrArg::new(root) };
-    set(options, |o: ClientOptions| Ok(o.root(root.required("root")?)));
+    set_client(options, |o| Ok(o.root(root.required("root")?)));
 }
 
 /// Sets the naming scheme for the nodes of waiters (ZooKeeper), which decides which other libraries
@@ -247,7 +288,7 @@ pub unsafe extern "C" fn fencelock_client_options_set_node_layout(
 ) {
     // SAFETY: see the header's preamble on strings.
     let layout = unsafe { StrArg::new(node_layout) };
-    set(options, |o: ClientOptions| Ok(o.node_layout(layout.required("node_layout")?.parse()?)));
+    set_client(options, |o| Ok(o.node_layout(layout.required("node_layout")?.parse()?)));
 }
 
 /// Sets the user name for the servers, which replaces the one in the URL unless it is empty.
@@ -260,7 +301,7 @@ pub unsafe extern "C" fn fencelock_client_options_set_username(
 ) {
     // SAFETY: see the header's preamble on strings.
     let username = unsafe { StrArg::new(username) };
-    set(options, |o: ClientOptions| Ok(o.username(username.required("username")?)));
+    set_client(options, |o| Ok(o.username(username.required("username")?)));
 }
 
 /// Sets the password for the servers, which replaces the one in the URL unless it is empty. It
@@ -274,7 +315,7 @@ pub unsafe extern "C" fn fencelock_client_options_set_password(
 ) {
     // SAFETY: see the header's preamble on strings.
     let password = unsafe { StrArg::new(password) };
-    set(options, |o: ClientOptions| Ok(o.password(password.required("password")?)));
+    set_client(options, |o| Ok(o.password(password.required("password")?)));
 }
 
 /// Sets a file with the password, which replaces a password in the URL. The file is reread for each
@@ -288,7 +329,7 @@ pub unsafe extern "C" fn fencelock_client_options_set_password_file(
 ) {
     // SAFETY: see the header's preamble on strings.
     let file = unsafe { StrArg::new(file) };
-    set(options, |o: ClientOptions| Ok(o.password_file(file.required("password_file")?)));
+    set_client(options, |o| Ok(o.password_file(file.required("password_file")?)));
 }
 
 /// Sets a PEM file with the CA certificates that verify the server, in place of the system's (Redis
@@ -302,7 +343,7 @@ pub unsafe extern "C" fn fencelock_client_options_set_tls_ca(
 ) {
     // SAFETY: see the header's preamble on strings.
     let file = unsafe { StrArg::new(file) };
-    set(options, |o: ClientOptions| Ok(o.tls_ca(file.required("tls_ca")?)));
+    set_client(options, |o| Ok(o.tls_ca(file.required("tls_ca")?)));
 }
 
 /// Sets the PEM files with the client certificate and its private key (Redis and ZooKeeper with
@@ -318,7 +359,7 @@ pub unsafe extern "C" fn fencelock_client_options_set_tls_cert(
 ) {
     // SAFETY: see the header's preamble on strings.
     let (cert, key) = unsafe { (StrArg::new(cert), StrArg::new(key)) };
-    set(options, |o: ClientOptions| {
+    set_client(options, |o| {
         Ok(o.tls_cert(cert.required("tls_cert")?).tls_key(key.required("tls_key")?))
     });
 }
@@ -336,11 +377,10 @@ pub unsafe extern "C" fn fencelock_client_options_set_sentinel_auth(
 ) {
     // SAFETY: see the header's preamble on strings.
     let (user, password) = unsafe { (StrArg::new(user), StrArg::new(password)) };
-    set(options, |o: ClientOptions| {
-        let o = o.sentinel_password(password.required("sentinel_password")?);
-        Ok(match user.optional("sentinel_user")? {
-            Some(user) => o.sentinel_user(user),
-            None => o,
+    set(options, |values| {
+        Ok(ClientValues {
+            options: values.options.sentinel_password(password.required("sentinel_password")?),
+            sentinel_user: user.optional("sentinel_user")?.map(String::from),
         })
     });
 }
@@ -350,7 +390,7 @@ pub unsafe extern "C" fn fencelock_client_options_set_sentinel_auth(
 /// @return To be freed with fencelock_lock_options_free(); NULL if 16 million objects are open.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_lock_options_new() -> *mut fencelock_lock_options {
-    value_or(ptr::null_mut(), || pointer::new(OptionsBuilder::new(LockOptions::new())))
+    value_or(ptr::null_mut(), || pointer::new(OptionsBuilder::new(LockValues::default())))
 }
 
 /// Frees options. NULL and freed options have no effect.
@@ -368,7 +408,7 @@ pub extern "C" fn fencelock_lock_options_set_timeout_ms(
     options: *mut fencelock_lock_options,
     timeout_ms: i64,
 ) {
-    set(options, |o: LockOptions| Ok(o.timeout(timeout_from_ms(timeout_ms)?)));
+    set_lock(options, |o| Ok(o.timeout(timeout_from_ms(timeout_ms)?)));
 }
 
 /// Sets how long the backend keeps a lease without renewal, and thus how long waiters wait if the
@@ -380,9 +420,7 @@ pub extern "C" fn fencelock_lock_options_set_ttl_ms(
     options: *mut fencelock_lock_options,
     ttl_ms: i64,
 ) {
-    set(options, |o: LockOptions| {
-        Ok(o.ttl(duration::from_millis(ttl_ms, "ttl", duration::TTL_RANGE)?))
-    });
+    set_lock(options, |o| Ok(o.ttl(duration::from_millis(ttl_ms, "ttl", duration::TTL_RANGE)?)));
 }
 
 /// Turns automatic renewal on or off. Without it, a lease ends when its ttl expires, unless
@@ -394,7 +432,7 @@ pub extern "C" fn fencelock_lock_options_set_renew(
     options: *mut fencelock_lock_options,
     renew: bool,
 ) {
-    set(options, |o: LockOptions| Ok(o.renew(renew)));
+    set_lock(options, |o| Ok(o.renew(renew)));
 }
 
 /// Sets the longest time that a lease may be held. After that time the lease is lost, even if it is
@@ -406,7 +444,7 @@ pub extern "C" fn fencelock_lock_options_set_max_hold_ms(
     options: *mut fencelock_lock_options,
     max_hold_ms: i64,
 ) {
-    set(options, |o: LockOptions| {
+    set_lock(options, |o| {
         let expected = "at least 100 ms, or -1 = none";
         let limit = match max_hold_ms {
             -1 => None,
@@ -426,7 +464,7 @@ pub extern "C" fn fencelock_lock_options_set_min_hold_ms(
     options: *mut fencelock_lock_options,
     min_hold_ms: i64,
 ) {
-    set(options, |o: LockOptions| {
+    set_lock(options, |o| {
         Ok(o.min_hold(duration::from_millis(min_hold_ms, "min_hold", duration::MIN_HOLD_RANGE)?))
     });
 }
@@ -440,7 +478,8 @@ pub extern "C" fn fencelock_lock_options_set_limit(
     options: *mut fencelock_lock_options,
     limit: u32,
 ) {
-    set(options, |o: LockOptions| Ok(o.limit(limit)));
+    // The default counts as unset, because core rejects any limit next to `shared`.
+    set(options, |values| Ok(LockValues { limit: (limit != 1).then_some(limit), ..values }));
 }
 
 /// Makes the lock a reader, which shares it with other readers but not with an exclusive holder.
@@ -451,7 +490,7 @@ pub extern "C" fn fencelock_lock_options_set_shared(
     options: *mut fencelock_lock_options,
     shared: bool,
 ) {
-    set(options, |o: LockOptions| Ok(if shared { o.shared() } else { o }));
+    set(options, |values| Ok(LockValues { is_shared: shared, ..values }));
 }
 
 /// Sets whether the lock returns to the server's queue after each caller.
@@ -468,7 +507,7 @@ pub extern "C" fn fencelock_lock_options_set_fair(
     options: *mut fencelock_lock_options,
     fair: bool,
 ) {
-    set(options, |o: LockOptions| Ok(o.fair(fair)));
+    set_lock(options, |o| Ok(o.fair(fair)));
 }
 
 /// Sets a short string that fencelock_inspect() shows with the holder.
@@ -482,7 +521,7 @@ pub unsafe extern "C" fn fencelock_lock_options_set_metadata(
 ) {
     // SAFETY: see the header's preamble on strings.
     let text = unsafe { StrArg::new(metadata) };
-    set(options, |o: LockOptions| Ok(o.metadata(text.required("metadata")?)));
+    set_lock(options, |o| Ok(o.metadata(text.required("metadata")?)));
 }
 
 /// Sets the group of the lock in fencelock_stats().
@@ -496,5 +535,5 @@ pub unsafe extern "C" fn fencelock_lock_options_set_group(
 ) {
     // SAFETY: see the header's preamble on strings.
     let text = unsafe { StrArg::new(group) };
-    set(options, |o: LockOptions| Ok(o.group(text.required("group")?)));
+    set_lock(options, |o| Ok(o.group(text.required("group")?)));
 }

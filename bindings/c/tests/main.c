@@ -39,6 +39,7 @@ int main(int argc, char **argv) {
     selected = argc > 1 ? argv[1] : NULL;
     pthread_atfork(NULL, NULL, on_fork);
     define_argument_tests();
+    define_option_tests();
     define_lease_tests();
     define_async_tests();
     define_robustness_tests();

@@ -13,6 +13,8 @@
 fencelock_code fencelock_kind_for_test(size_t number, fencelock_error **err);
 fencelock_code fencelock_panic_for_test(fencelock_error **err);
 size_t fencelock_open_count_for_test(void);
+uint64_t fencelock_hash_options_for_test(const fencelock_client_options *client,
+                                         const fencelock_lock_options *lock);
 
 /* The names of the backends, such as "memory" and "file", ending with NULL. */
 extern const char *const BACKENDS[];
@@ -82,6 +84,7 @@ void check_nothing_is_open(void);
 
 /* Define the tests of each file. */
 void define_argument_tests(void);
+void define_option_tests(void);
 void define_lease_tests(void);
 void define_async_tests(void);
 void define_robustness_tests(void);
