@@ -3,6 +3,7 @@
 const native = require('./native.js')
 const check = require('./arguments.js')
 const { bridge, call, callSync } = require('./calls.js')
+const { ASYNC_DISPOSE, DISPOSE } = require('./dispose.js')
 const { ClosedError, InvalidArgumentError } = require('./errors.js')
 const { fromJson } = require('./json.js')
 const { Lease } = require('./lease.js')
@@ -56,10 +57,19 @@ function connectSync(url, options) {
 }
 
 function connectArguments(url, options) {
-  const to = url === undefined || url === null ? undefined : check.text(url, 'url')
+  const to = check.text(url ?? urlFromEnv(), 'url')
   const { longestTtl, ...given } = check.options(options, CLIENT_OPTIONS)
   if (longestTtl !== undefined) given.longestTtlMs = longestTtl
   return [to, asTexts(given)]
+}
+
+/** Reads FENCELOCK_URL. The core can't, because a worker, Jest and Bun have their own `process.env`. */
+function urlFromEnv() {
+  if (process.env.FENCELOCK_URL) return process.env.FENCELOCK_URL
+  throw new InvalidArgumentError(
+    'no URL given and FENCELOCK_URL is empty or not set; give one such as redis://host/ ' +
+      '(or file:///dir for the processes of one machine, memory: for this process only)',
+  )
 }
 
 /** Returns options for the native module: as texts, by their names in URLs. */
@@ -168,11 +178,11 @@ class Client {
     return this.#native.closed
   }
 
-  async [Symbol.asyncDispose]() {
+  async [ASYNC_DISPOSE]() {
     await this.close()
   }
 
-  [Symbol.dispose]() {
+  [DISPOSE]() {
     this.closeSync()
   }
 }

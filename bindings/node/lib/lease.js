@@ -3,6 +3,7 @@
 const { inspect, types } = require('node:util')
 const check = require('./arguments.js')
 const { bridge, call, callSync, completion, warn } = require('./calls.js')
+const { ASYNC_DISPOSE, DISPOSE } = require('./dispose.js')
 const {
   ClosedError,
   FencelockError,
@@ -115,12 +116,12 @@ class Lease {
     callSync(() => this.#native.release(bridge(), true, false))
   }
 
-  async [Symbol.asyncDispose]() {
+  async [ASYNC_DISPOSE]() {
     const error = await releaseAtEnd(this)
     if (error !== undefined) throw error
   }
 
-  [Symbol.dispose]() {
+  [DISPOSE]() {
     try {
       callSync(() => this.#native.release(bridge(), true, true))
     } catch (error) {
@@ -238,14 +239,19 @@ function attachLoss(thrown, loss) {
   if (thrown instanceof LockLostError && thrown.message === loss.message) return
   const seen = new Set()
   let last = thrown
-  while (last?.cause instanceof Error && !seen.has(last)) {
+  while (isError(last?.cause) && !seen.has(last)) {
     seen.add(last)
     last = last.cause
   }
-  if (last instanceof Error && last.cause === undefined && Object.isExtensible(last)) {
+  if (isError(last) && last.cause === undefined && Object.isExtensible(last)) {
     Object.defineProperty(last, 'cause', { value: loss, writable: true, configurable: true })
     attached.add(loss)
   }
+}
+
+/** Returns true for any error. In Jest's sandbox, Node's own errors aren't instances of `Error`. */
+function isError(value) {
+  return value instanceof Error || types.isNativeError(value) || value instanceof DOMException
 }
 
 module.exports = { Lease, checkResult, errorOfBody, leaseSource, releaseOrWarn, using }

@@ -5,6 +5,7 @@ const { inspect } = require('node:util')
 const native = require('./native.js')
 const check = require('./arguments.js')
 const { bridge, call, callSync } = require('./calls.js')
+const { removeAbortListener } = require('./dispose.js')
 const { Lease, leaseSource, releaseOrWarn, using } = require('./lease.js')
 const { activeTrace, link } = require('./tracing.js')
 
@@ -56,7 +57,7 @@ class Lock {
     } catch (error) {
       throw signal.aborted ? signal.reason : error
     } finally {
-      listener[Symbol.dispose]()
+      removeAbortListener(listener)
     }
     if (signal.aborted) {
       lease.abandon()

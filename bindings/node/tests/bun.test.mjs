@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { connect } from '../index.mjs'
-import { onEach, Program, SLOW, waitUntil } from './support.mjs'
+import { onEach, Program, SLOW, test, waitUntil } from './support.mjs'
 
 process.env.BUN_ENABLE_CRASH_REPORTING = '0'
 
@@ -73,3 +73,7 @@ for (const [how, code] of [
     await waitUntil(async () => (await client.inspect(name)).state === 'free')
   })
 }
+
+test('bun: g10 the URL may come from process.env', { skip: SLOW }, async (t) => {
+  await new BunProgram(t, "process.env.FENCELOCK_URL = 'memory:'; await fencelock.connect()").end()
+})

@@ -7,6 +7,7 @@ import { Worker } from 'node:worker_threads'
 import { connect } from '../index.mjs'
 import {
   BACKENDS,
+  backendUrl,
   HANG_TIMEOUT,
   onEach,
   Program,
@@ -191,4 +192,13 @@ while ((await client.inspect('a')).queue.length === 0);
 process.exit()
 `
   await new Program(t, code).end()
+})
+
+test('g1 a worker reads the URL from its own process.env', async (t) => {
+  const url = backendUrl(t, 'memory')
+  await (await connect(url)).lock('a').using(async () => {
+    const code = `process.env.FENCELOCK_URL = url
+say((await (await fencelock.connect()).inspect('a')).state)`
+    assert.deepEqual(await once(start(t, code, url), 'message'), ['held'])
+  })
 })

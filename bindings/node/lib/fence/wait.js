@@ -1,6 +1,7 @@
 'use strict'
 
 const { addAbortListener } = require('node:events')
+const { removeAbortListener } = require('../dispose.js')
 const { LockTimeoutError, fromNative } = require('../errors.js')
 
 /** Milliseconds for which a call without a timeout waits for a holder that may be awaiting it. */
@@ -46,7 +47,7 @@ class Wait {
   /** Makes the signal and the limit ineffective. */
   stop() {
     clearTimeout(this.#timer)
-    this.#listener?.[Symbol.dispose]()
+    removeAbortListener(this.#listener)
   }
 }
 
@@ -79,7 +80,7 @@ async function runWithLimit(call, run, mayDeadlock, hint) {
     throw Object.assign(new LockTimeoutError(`${error.message}. ${hint}`), error)
   } finally {
     clearInterval(timer)
-    listener?.[Symbol.dispose]()
+    removeAbortListener(listener)
   }
 }
 

@@ -1,0 +1,84 @@
+// The package in a sandbox like that of Jest 29, with its own `Symbol`, `Error` and `process.env`.
+
+import assert from 'node:assert/strict'
+import { getEventListeners } from 'node:events'
+import { readFileSync } from 'node:fs'
+import { createRequire } from 'node:module'
+import { fileURLToPath } from 'node:url'
+import { compileFunction, createContext, runInContext } from 'node:vm'
+import { transformSync } from 'esbuild'
+import { backendUrl, test } from './support.mjs'
+
+const SETUPS = {
+  plain: '',
+  polyfill: 'Symbol.dispose ??= Symbol(); Symbol.asyncDispose ??= Symbol()',
+}
+
+/** Loads the package into a new sandbox after the code `setup`, and connects there. */
+async function sandbox(t, setup = '') {
+  const context = createContext({
+    ...{ AbortController, DOMException, setTimeout, clearTimeout, setInterval, clearInterval },
+    process: Object.create(process, { env: { value: {} }, once: { value() {} } }),
+  })
+  runInContext(setup, context)
+  const modules = new Map()
+  function load(from, name) {
+    const require = createRequire(from)
+    const file = require.resolve(name)
+    if (!file.endsWith('.js') || file.endsWith('native.js')) return require(name)
+    if (!modules.has(file)) {
+      modules.set(file, { exports: {} })
+      const options = { filename: file, parsingContext: context }
+      const run = compileFunction(readFileSync(file, 'utf8'), ['module', 'require'], options)
+      run(modules.get(file), (name) => load(file, name))
+    }
+    return modules.get(file).exports
+  }
+  const { connect } = load(fileURLToPath(import.meta.url), '../lib/index.js')
+  const client = await connect(backendUrl(t, 'memory'))
+  t.after(() => client.close({ force: true }))
+  return { client, connect, context }
+}
+
+for (const [kind, setup] of Object.entries(SETUPS)) {
+  test(`sandbox: g7 a call with a signal leaves no lock and no listener [${kind}]`, async (t) => {
+    const { client } = await sandbox(t, setup)
+    const { signal } = new AbortController()
+    assert.equal(await client.lock('a').using(() => 1, { signal }), 1)
+    const begin = () => Promise.reject(new Error('no database'))
+    const target = { dialect: 'postgresql', begin, execute: assert.fail }
+    const transaction = client.lock('a').transaction(target, assert.fail, { signal })
+    await assert.rejects(transaction, /no database/)
+    assert.equal((await client.inspect('a')).state, 'free')
+    assert.deepEqual(getEventListeners(signal, 'abort'), [])
+  })
+
+  test(`sandbox: g7 a compiled using releases and closes [${kind}]`, async (t) => {
+    const { client, context } = await sandbox(t, setup)
+    const source = `async function work(client) {
+      await using closing = client
+      { await using lease = await client.lock('a').acquire() }
+      { using lease = client.lock('a').acquireSync({ timeout: 0 }) }
+      return (await client.inspect('a')).state
+    }`
+    runInContext(transformSync(source, { target: 'node20' }).code, context)
+    assert.deepEqual([await context.work(client), client.closed], ['free', true])
+  })
+}
+
+test('sandbox: g2 an error of Node itself gets the loss as its cause', async (t) => {
+  const { client } = await sandbox(t)
+  for (const fail of [() => readFileSync(''), () => AbortSignal.abort().throwIfAborted()]) {
+    const work = client.lock('a').using(() => client.forceRelease('a').then(fail))
+    await assert.rejects(work, (error) => error.cause?.code === 'LOST')
+  }
+})
+
+test('sandbox: g10 only its own process.env has the URL', async (t) => {
+  const { connect, context } = await sandbox(t)
+  process.env.FENCELOCK_URL = 'outside:'
+  t.after(() => delete process.env.FENCELOCK_URL)
+  await assert.rejects(connect(), /FENCELOCK_URL is empty or not set/)
+  context.process.env.FENCELOCK_URL = 'memory:'
+  await (await connect()).close()
+})
