@@ -6,6 +6,7 @@ import socket
 import subprocess
 import uuid
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -52,6 +53,15 @@ def tls_redis(certificates: Path, name: str) -> Iterator[int]:
 
 def test_the_worker_of_the_readme_runs(host: Worker, redis_url: str) -> None:
     assert host("readme", redis_url).startswith("your turn, with the token ")
+
+
+@pytest.mark.parametrize("scheme", ["redis", "valkey", "VALKEY"])
+def test_overlapping_requests_of_a_worker_each_get_the_lock(
+    worker: Worker, redis_url: str, name: str, scheme: str
+) -> None:
+    url = redis_url.replace("redis", scheme, 1)
+    with ThreadPoolExecutor(8) as threads:
+        assert set(threads.map(lambda _: worker("overlap", url, name), range(8))) == {"ok"}
 
 
 def test_g2_the_watchdog_renews_while_the_thread_is_free(

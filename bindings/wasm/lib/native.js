@@ -5,7 +5,6 @@
 // Each Redis client has its own instance of the module, so the end of a Worker's request, or a
 // panic, leaves nothing behind in other clients. All `memory:` clients share one instance.
 
-const { env } = require('node:process')
 const { setImmediate } = require('node:timers')
 const { Instance } = require('./instance.js')
 
@@ -108,9 +107,9 @@ class Handle {
   }
 }
 
-function connect(_, isBlocking, url = env.FENCELOCK_URL || undefined, options = {}) {
+function connect(_, isBlocking, url, options) {
   rejectBlocking(isBlocking, 'await connect()')
-  const instance = /^redis/i.test(url) ? new Instance(compiled, listener) : sharedInstance()
+  const instance = /^memory:/i.test(url) ? sharedInstance() : new Instance(compiled, listener)
   const wrap = (handle) => new Client(instance, handle)
   return begin(instance, ['connect', url, options], { wrap })
 }

@@ -33,7 +33,7 @@ pub(crate) enum Call {
     /// Frees an object that JavaScript has collected.
     Free((Handle,)),
 
-    Connect(CallId, Option<String>, Options),
+    Connect(CallId, String, Options),
     Lock(Handle, Vec<String>, Options),
     Inspect(CallId, Handle, String),
     List(CallId, Handle),
@@ -88,12 +88,7 @@ pub(crate) fn make(call: Call) -> Result<Value> {
 
         Call::Connect(id, url, options) => {
             let options = javascript::client_options("wasm", options)?;
-            begin(id, async move {
-                Ok(add(match url {
-                    Some(url) => Client::connect_with(&url, options).await?,
-                    None => Client::from_env_with(options).await?,
-                }))
-            })
+            begin(id, async move { Ok(add(Client::connect_with(&url, options).await?)) })
         }
         Call::Lock(of, names, options) => {
             let lock = client(of).lock_all_with(names, javascript::lock_options(options)?)?;

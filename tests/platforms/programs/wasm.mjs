@@ -35,6 +35,16 @@ export const SCENARIOS = {
     return (await response).text()
   },
 
+  /** Takes the URL from the environment, and holds the lock while other requests wait for it. */
+  overlap(url, name) {
+    process.env.FENCELOCK_URL = url
+    const options = { timeout: 20_000, signal: new AbortController().signal }
+    const hold = (client) => client.lock(name).using(() => sleep(500), options)
+    const result = failure(() => withClient(undefined, hold))
+    delete process.env.FENCELOCK_URL
+    return result
+  },
+
   renewal: (url, name) =>
     withClient(url, (client) =>
       client.lock(name, { ttl: 2000 }).using(async (lease) => {
