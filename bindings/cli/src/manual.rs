@@ -44,7 +44,8 @@ const PROCESSES: &[(&str, &str)] = &[
     (
         "With a controlling terminal",
         "the command stays in the process group of fencelock, so that Ctrl-C, Ctrl-Z and reading \
-         from the terminal work as without fencelock: the terminal's signals reach both once. On \
+         from the terminal work as without fencelock: the terminal's signals reach both once. If \
+         the command creates its own group, as timeout(1) does, fencelock forwards them. On \
          macOS, expect them to reach the command twice. A signal that a process sends to the whole \
          group, as with kill %1, reaches the job twice. A job that is stopped for longer than the \
          ttl loses the lock, and the command gets TERM when it is continued.",
@@ -68,6 +69,17 @@ const PROCESSES: &[(&str, &str)] = &[
         "When the command dies of a signal, or ends after TERM, INT, HUP or QUIT",
         "fencelock keeps the lock until the processes that the command started have ended, and \
          kills them after --grace. If they weren't signalled yet, they first get the HUP, or TERM.",
+    ),
+    (
+        "Work behind sudo or ssh",
+        "can outlive the lock, because fencelock can't signal the processes of another user or \
+         host. It reports the local processes that survive its KILL. Write sudo \
+         --preserve-env=FENCELOCK_URL fencelock run, or run fencelock on the other host.",
+    ),
+    (
+        "Processes from before the command",
+        "such as the tee of > >(tee log), aren't part of the job. But if one of them starts a \
+         daemon while the command runs, fencelock may stop that daemon with the job.",
     ),
     (
         "When fencelock or its process group is killed (KILL)",

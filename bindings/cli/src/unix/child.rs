@@ -10,6 +10,7 @@ use rustix::process::{
 };
 use tokio::time::Instant;
 
+use super::END_REQUESTS;
 use super::guard::Guard;
 use super::signals::ReceivedSignal;
 use super::tree::{Process, ProcessTree, kill_on_parent_death};
@@ -49,7 +50,7 @@ impl Child {
         let mut tree = ProcessTree::new();
         let guard = if has_terminal() { None } else { Guard::start(&mut command).ok() };
         if let Some(id) = guard.as_ref().and_then(Guard::id) {
-            tree.exclude(id);
+            tree.exclude_guard(id);
         }
         kill_on_parent_death(&mut command);
         // The handle is not kept: `try_wait` waits for the command and for orphaned descendants.
@@ -72,7 +73,8 @@ impl Child {
         self.guard.is_some()
     }
 
-    /// Returns true if the sender of this signal has sent it to the command as well.
+    /// Returns true if the sender of this signal has sent it to the group in which the command
+    /// started.
     pub(super) fn already_received(&self, received: ReceivedSignal) -> bool {
         if self.leads_a_group() {
             return false;
@@ -87,6 +89,18 @@ impl Child {
             }
             (None, Signal::HUP) => getsid(None) != Ok(getpid()),
             (None, _) => false,
+        }
+    }
+
+    /// Passes a terminal's signal on if the command has created a process group, as timeout(1)
+    /// does, because the terminal has only signalled fencelock's group.
+    pub(super) fn send_signal_to_new_group(&self, signal: Signal) {
+        if self.status.is_none() {
+            let _ = kill_process_group(self.id, signal);
+            // That group runs in the background, so it stops if it reads from the terminal.
+            if self.is_stopped && END_REQUESTS.contains(&signal) {
+                let _ = kill_process_group(self.id, Signal::CONT);
+            }
         }
     }
 
@@ -121,6 +135,11 @@ impl Child {
         self.group().is_some() || !self.tree.is_empty()
     }
 
+    /// Returns the pids of the job's running processes, as far as this system can list them.
+    pub(super) fn live_pids(&self) -> Vec<i32> {
+        self.tree.processes().iter().map(|process| process.id.as_raw_nonzero().get()).collect()
+    }
+
     /// Returns the command's own process group, while it has members that need a signal. No other
     /// process can get its id during that time.
     fn group(&self) -> Option<Pid> {
@@ -136,7 +155,6 @@ impl Child {
                 Ok(Some((id, status))) if id == self.id => self.update_status(status),
                 // Another child has ended, and `wait` has removed it from the process table.
                 Ok(Some((id, status))) if has_terminated(status) => {
-                    self.tree.forget(id);
                     self.guard.iter_mut().for_each(|guard| guard.forget(id));
                 }
                 Ok(Some(_)) => {}

@@ -8,7 +8,7 @@ use rustix::process::Signal;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::child::{Child, Signalled};
-use super::forward;
+use super::forward_received;
 use super::signals::Signals;
 use crate::exit::CliError;
 use crate::output;
@@ -35,6 +35,7 @@ pub(super) async fn wind_down(
     }
     if wait_or_kill(child, signals, grace).await? {
         output::report("sent KILL to the processes that were still running after --grace");
+        report_survivors(child)?;
     }
     Ok(())
 }
@@ -48,9 +49,19 @@ pub(crate) async fn stop(
     for signal in [Signal::TERM, Signal::CONT] {
         child.send_signal_to_all(signal);
     }
-    wait_or_kill(child, signals, grace).await?;
-    if child.try_wait()?.is_none() {
-        output::report("the command is still running; fencelock cannot stop it");
+    if wait_or_kill(child, signals, grace).await? {
+        report_survivors(child)?;
+    }
+    Ok(())
+}
+
+/// Reports the processes that a KILL hasn't ended, because they continue without the lock.
+fn report_survivors(child: &mut Child) -> Result<(), CliError> {
+    if child.try_wait()?.is_none() || child.has_live_descendants() {
+        let pids: Vec<_> = child.live_pids().iter().map(|id| format!("; pid {id}")).collect();
+        let what =
+            "the job is still running and outlives the lock, because fencelock cannot stop it";
+        output::report(&format!("{what}{}", pids.concat()));
     }
     Ok(())
 }
@@ -75,8 +86,7 @@ async fn wait_or_kill(
             biased;
             () = kill => killed = Some(Instant::now()),
             received = signals.next() => {
-                let already_received = child.already_received(received);
-                forward(child, received.signal, already_received)?;
+                forward_received(child, received)?;
             }
             () = sleep(POLL_INTERVAL) => {}
         }

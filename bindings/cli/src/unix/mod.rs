@@ -15,6 +15,7 @@ pub(crate) use rustix::process::Signal;
 pub(crate) use self::child::Child;
 use self::child::Signalled;
 pub(crate) use self::grace::stop;
+use self::signals::ReceivedSignal;
 pub(crate) use self::signals::Signals;
 use crate::exit::{CliError, Exit};
 use crate::run::ChildOutcome;
@@ -36,8 +37,7 @@ pub(crate) async fn watch(
     };
     // A signal for the whole group or cgroup may have ended the command before fencelock read it.
     for received in signals.arrived().await {
-        let already_received = child.already_received(received);
-        forward(child, received.signal, already_received)?;
+        forward_received(child, received)?;
     }
     tokio::select! {
         biased;
@@ -66,8 +66,7 @@ async fn watch_command(
         tokio::select! {
             biased;
             received = signals.next() => {
-                let already_received = child.already_received(received);
-                if let Some(status) = forward(child, received.signal, already_received)? {
+                if let Some(status) = forward_received(child, received)? {
                     return Ok(ChildOutcome::Exited(status));
                 }
             }
@@ -77,6 +76,18 @@ async fn watch_command(
             }
         }
     }
+}
+
+/// Forwards a signal that has arrived since the command started.
+fn forward_received(
+    child: &mut Child,
+    received: ReceivedSignal,
+) -> Result<Option<ExitStatus>, CliError> {
+    let already_received = child.already_received(received);
+    if already_received && received.sender.is_none() {
+        child.send_signal_to_new_group(received.signal);
+    }
+    forward(child, received.signal, already_received)
 }
 
 /// Passes one signal to the command, unless the command has got it already. Returns the exit status

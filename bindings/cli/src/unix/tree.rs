@@ -21,9 +21,11 @@ mod linux {
 
     /// The command and all processes that it started.
     pub(crate) struct ProcessTree {
-        /// Children that aren't part of the job: the guard, and those from before fencelock's own
-        /// exec, as in `helper & exec fencelock run …`.
-        other_children: Vec<i32>,
+        /// The pids and start times of processes that aren't part of the job: the guard, and those
+        /// from before fencelock's own exec, as in `helper & exec fencelock run …`.
+        others: Vec<(i32, u64)>,
+        /// fencelock's own process group, if the job runs outside it.
+        other_group: Option<i32>,
         /// True if [`ProcessTree::processes`] finds every descendant.
         is_complete: bool,
     }
@@ -52,19 +54,16 @@ mod linux {
     }
 
     impl ProcessTree {
-        /// Notes the existing children. Call this function before the command starts.
+        /// Notes the existing processes. Call this function before the command starts.
         pub(crate) fn new() -> Self {
-            let own_child = |(id, stat): (i32, ProcStat)| (stat.parent == own_pid()).then_some(id);
-            let other_children = match has_unreaped_child() {
+            let others = match has_unreaped_child() {
                 Err(Errno::CHILD) => Vec::new(),
-                _ => all_processes().into_iter().filter_map(own_child).collect(),
+                _ => all_processes().iter().map(|(id, stat)| (*id, stat.start_time)).collect(),
             };
             // An orphaned descendant then becomes a child of this process and can still be found.
-            // If there are other children, fencelock couldn't tell their descendants from
-            // the command's.
-            let adopts = other_children.is_empty() && adopt_orphans();
-            let is_complete = adopts && pidfd_open(getpid(), PidfdFlags::empty()).is_ok();
-            ProcessTree { other_children, is_complete }
+            // Linux doesn't say whose orphan it is, so in doubt it counts as a part of the job.
+            let is_complete = adopt_orphans() && pidfd_open(getpid(), PidfdFlags::empty()).is_ok();
+            ProcessTree { others, other_group: None, is_complete }
         }
 
         /// Returns true if the group has living members that [`ProcessTree::processes`] may not
@@ -83,7 +82,7 @@ mod linux {
             let mut seen = 0;
             while let Some(&parent) = found.get(seen) {
                 let children = all.iter().filter(|(_, stat)| stat.parent == parent);
-                for (id, _) in children.filter(|(id, _)| !self.other_children.contains(id)) {
+                for (id, _) in children.filter(|(id, stat)| !self.is_excluded(*id, stat)) {
                     found.push(*id);
                     living.extend(Process::open(*id, parent));
                 }
@@ -98,14 +97,15 @@ mod linux {
             self.processes().is_empty() && has_unreaped_child() != Ok(true)
         }
 
-        /// Excludes a child of fencelock from the job.
-        pub(crate) fn exclude(&mut self, id: Pid) {
-            self.other_children.push(id.as_raw_nonzero().get());
+        /// Excludes the guard from the job, and fencelock's group, which a guarded job leaves.
+        pub(crate) fn exclude_guard(&mut self, id: Pid) {
+            let id = id.as_raw_nonzero().get();
+            self.others.extend(ProcStat::read(id).map(|stat| (id, stat.start_time)));
+            self.other_group = ProcStat::read(own_pid()).map(|stat| stat.group);
         }
 
-        /// Forgets a child that has ended, because another process may get its pid.
-        pub(crate) fn forget(&mut self, id: Pid) {
-            self.other_children.retain(|other| *other != id.as_raw_nonzero().get());
+        fn is_excluded(&self, id: i32, stat: &ProcStat) -> bool {
+            self.other_group == Some(stat.group) || self.others.contains(&(id, stat.start_time))
         }
     }
 
@@ -154,6 +154,8 @@ mod linux {
     struct ProcStat {
         parent: i32,
         group: i32,
+        /// Distinguishes the process from a later one with the same pid.
+        start_time: u64,
     }
 
     impl ProcStat {
@@ -167,7 +169,8 @@ mod linux {
             let mut fields = fields.split_whitespace();
             let state = fields.next()?;
             let (parent, group) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
-            (!matches!(state, "Z" | "X")).then_some(ProcStat { parent, group })
+            let start_time = fields.nth(16)?.parse().ok()?; // field 22 in proc_pid_stat(5)
+            (!matches!(state, "Z" | "X")).then_some(ProcStat { parent, group, start_time })
         }
     }
 
@@ -222,8 +225,6 @@ mod fallback {
             true
         }
 
-        pub(crate) fn exclude(&mut self, _: Pid) {}
-
-        pub(crate) fn forget(&mut self, _: Pid) {}
+        pub(crate) fn exclude_guard(&mut self, _: Pid) {}
     }
 }

@@ -94,3 +94,25 @@ fn g13_without_these_calls_the_job_still_winds_down_or_is_killed_slow() {
         }
     }
 }
+
+/// The system rejects the signals, as it does for a worker behind sudo(8).
+#[test]
+fn g13_a_worker_that_cannot_be_stopped_is_reported() {
+    for is_lost in [true, false] {
+        let fixture = Fixture::file();
+        let job = Job::new(&fixture, "setsid");
+        let mut command = job.command(&["--grace", "0"]);
+        reject(&mut command, libc::SYS_pidfd_send_signal, None);
+        let mut run = Running::start(command);
+        let [_, worker] = Job::pids(&mut run);
+        if is_lost {
+            fixture.run(&["break", "--yes", &job.name]).assert_silent(0);
+        } else {
+            run.signal(Signal::TERM);
+        }
+        until(|| !is_alive(run.pid()));
+        signal_group(worker, Signal::KILL);
+        let errors = run.wait().errors;
+        assert!(errors.contains(&format!("cannot stop it; pid {worker}\n")), "{errors}");
+    }
+}

@@ -333,3 +333,22 @@ fn a_daemon_outlives_a_command_that_fails_after_a_harmless_signal_slow() {
     assert!(is_alive(daemon));
     signal(daemon, Signal::KILL);
 }
+
+#[test]
+fn g13_an_orphan_of_the_job_is_stopped_but_not_one_of_an_inherited_child() {
+    let fixture = Fixture::file();
+    let job = Job::new(&fixture, "setsid");
+    let helper = "exec 3<&0; { read go <&3; echo $(sleep 600 >/dev/null 2>&1 & echo $!); } &";
+    let mut caller = Command::new("setsid");
+    caller.args(["sh", "-c", &format!(r#"{helper} exec "$@""#), "sh"]);
+    caller.args(job.command(&["--grace", "0"]).get_args()).env("FENCELOCK_URL", &fixture.url);
+    let mut run = Running::start(caller);
+    let [_, worker] = Job::pids(&mut run);
+    run.write_input("\n");
+    let orphan = run.line().parse().unwrap();
+    run.signal(Signal::TERM);
+    until(|| !is_alive(run.pid()));
+    assert!(is_alive(orphan));
+    signal(orphan, Signal::KILL);
+    assert!(!is_alive(worker));
+}

@@ -66,6 +66,56 @@ fn ctrl_c_reaches_the_command_once_slow() {
 
 #[test]
 #[ignore = "slow: make test-cli"]
+fn ctrl_c_reaches_a_command_with_its_own_group_and_each_worker_once_slow() {
+    let fixture = Fixture::file();
+    let job = Job::new(&fixture, "");
+    // The first worker stays in fencelock's group.
+    let (worker, folder) = (fixture.path("worker"), fixture.path(""));
+    let script = format!("perl {worker} {folder} & read go; exec setsid sh {}", job.script);
+    let args = format!("stty -echo; exec $fencelock run --grace 1h {} sh -c '{script}'", job.name);
+    let mut run = on_terminal(&fixture, &args);
+    run.line();
+    run.write_input("\n");
+    let [command, _] = Job::pids(&mut run);
+    run.write_input(CTRL_C);
+    job.finish_after(command);
+    let finished = run.wait();
+    assert_eq!((finished.code(), &*finished.output), (130, "INT\nINT\n"));
+}
+
+#[test]
+#[ignore = "slow: make test-cli"]
+fn ctrl_c_ends_a_command_whose_own_group_may_not_read_the_terminal_slow() {
+    let fixture = Fixture::file();
+    let script = "setpgrp; $SIG{TTIN} = DEFAULT; print qq($$\\n); <STDIN>";
+    let mut run = on_terminal(&fixture, &format!("exec $fencelock run a perl -e '{script}'"));
+    let command = run.line().parse().unwrap();
+    until(|| state(command) == Some('T'));
+    run.write_input(CTRL_C);
+    assert_eq!(run.wait().code(), 130);
+}
+
+#[test]
+#[ignore = "slow: make test-cli"]
+fn g2_a_loss_stops_the_worker_but_not_an_inherited_child_or_its_orphan_slow() {
+    let fixture = Fixture::file();
+    let job = Job::new(&fixture, "");
+    let run = format!("$fencelock run --grace 0.2 {} sh {}", job.name, job.script);
+    let helpers = "sleep 600 & echo $!; sh -c \"sleep 600 & echo \\$!; echo \\$\\$; wait\" &";
+    let args = format!("stty -echo; sh -c '{helpers} read go; exec {run}'; echo ended; read go");
+    let mut run = on_terminal(&fixture, &args);
+    let [helper, orphan, parent] = [(); 3].map(|()| run.line().parse().unwrap());
+    run.write_input("\n");
+    let [_, worker] = Job::pids(&mut run);
+    crate::fixture::signal(parent, rustix::process::Signal::KILL);
+    until(|| !is_alive(parent));
+    fixture.run(&["break", "--yes", &job.name]).assert_silent(0);
+    while run.line() != "ended" {}
+    assert_eq!([helper, orphan, worker].map(is_alive), [true, true, false]);
+}
+
+#[test]
+#[ignore = "slow: make test-cli"]
 fn ctrl_c_ends_the_script_that_the_run_is_part_of_slow() {
     let fixture = Fixture::file();
     let name = fixture.name();
