@@ -79,6 +79,11 @@ pub struct Lock {
 
 #[uniffi::export]
 impl Lock {
+    /// Returns the lock's name. For a lock over several names, returns the one that sorts first.
+    pub fn name(&self) -> String {
+        self.lock.name().to_owned()
+    }
+
     /// Prepares to wait for the lock. `timeout` is in seconds; without it, the lock's own
     /// timeout applies.
     pub fn acquire(

@@ -98,7 +98,7 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
             fair,
         )
         val lock = translateErrors { client.lock(names.map { it.requireUtf8("name") }, options) }
-        return Lock(this, names.first(), lock)
+        return Lock(this, lock)
     }
 
     /**
@@ -114,7 +114,7 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
         client.resume(detached.requireUtf8("detached")).use { pending ->
             translateErrors { pending.granted() }
             val lease = checkNotNull(pending.takeLease())
-            Lease(this, lease.name(), lease)
+            Lease(this, lease)
         }
 
     /** Returns the state of one name in the backend. */

@@ -3,6 +3,7 @@ package dev.fencelock.kotlin
 import kotlin.time.Duration
 import kotlin.time.Duration.Companion.seconds
 import kotlinx.coroutines.CancellationException
+import kotlinx.coroutines.CoroutineScope
 import kotlinx.coroutines.CoroutineStart
 import kotlinx.coroutines.Dispatchers
 import kotlinx.coroutines.NonCancellable
@@ -25,10 +26,11 @@ import dev.fencelock.kotlin.ffi.Lease as FfiLease
 public class Lease internal constructor(
     // The client must not be collected before its leases.
     @Suppress("unused") private val client: Fencelock,
-    /** The name of the lock. */
-    public val name: String,
     private val lease: FfiLease,
 ) : AutoCloseable {
+    /** The name to which [token] belongs. For a lock over several names, it is the one that sorts first. */
+    public val name: String = lease.name()
+
     /**
      * The fencing token, which is greater than every earlier token of this name, with the rare
      * exceptions of guarantee G3. Pass the token along with each write, and let your database
@@ -138,7 +140,7 @@ public class Lease internal constructor(
         }
     }
 
-    internal suspend fun <T> runAndRelease(body: suspend (Lease) -> T): T {
+    internal suspend fun <T> runAndRelease(body: suspend CoroutineScope.(Lease) -> T): T {
         val result = try {
             cancelOnLoss(body)
         } catch (failure: Throwable) {
@@ -161,8 +163,8 @@ public class Lease internal constructor(
             error
         }
 
-    /** Runs the body, which is cancelled when the lease is lost. */
-    private suspend fun <T> cancelOnLoss(body: suspend (Lease) -> T): T = coroutineScope {
+    /** Runs the body and its children, which are cancelled when the lease is lost. */
+    private suspend fun <T> cancelOnLoss(body: suspend CoroutineScope.(Lease) -> T): T = coroutineScope {
         val scope = this
         // The body may keep all threads of its own dispatcher busy, so the watch doesn't use that
         // dispatcher. It starts here, because an unconfined body would otherwise run first.
@@ -170,7 +172,8 @@ public class Lease internal constructor(
             if (lost()) scope.cancel(LeaseLostCancellation(this@Lease))
         }
         try {
-            body(this@Lease)
+            // The inner scope waits for the body's children while the watch is still running.
+            coroutineScope { body(this@Lease) }
         } finally {
             watch.cancel()
         }

@@ -2,6 +2,7 @@ package dev.fencelock.kotlin
 
 import dev.fencelock.kotlin.ffi.PendingAcquire
 import kotlin.time.Duration
+import kotlinx.coroutines.CoroutineScope
 import dev.fencelock.kotlin.ffi.Lock as FfiLock
 
 /**
@@ -11,10 +12,11 @@ import dev.fencelock.kotlin.ffi.Lock as FfiLock
 public class Lock internal constructor(
     // The client must not be collected before its locks.
     internal val client: Fencelock,
-    /** The name of the lock. */
-    public val name: String,
     private val lock: FfiLock,
 ) {
+    /** The name of the lock. For a lock over several names, it is the one that sorts first. */
+    public val name: String = lock.name()
+
     /**
      * Waits for the lock. A cancelled coroutine leaves nothing behind: it leaves the queue, and a
      * lease that was just granted is released.
@@ -44,7 +46,7 @@ public class Lock internal constructor(
     // `use` always frees `pending`, which releases a lease that was granted but not taken.
     private suspend fun awaitLease(pending: PendingAcquire): Lease? = pending.use {
         try {
-            translateErrors { if (it.granted()) Lease(client, name, checkNotNull(it.takeLease())) else null }
+            translateErrors { if (it.granted()) Lease(client, checkNotNull(it.takeLease())) else null }
         } catch (error: LockTimeoutException) {
             val info = it.timeoutInfo()
             val holder = info?.holder?.let(LockInfo.Holder::of)
@@ -53,9 +55,12 @@ public class Lock internal constructor(
     }
 
     /**
-     * Runs [body] under the lock, and releases the lock afterwards.
+     * Runs [body] under the lock, in its own [CoroutineScope] as `withTimeout` does.
      *
-     * If the lease is lost, the body is cancelled and [LockLostException] is thrown. If the body
+     * The lock lasts until the body and its child coroutines have ended, so cancel a child that
+     * would run forever, such as one that waits in [Lease.lost].
+     *
+     * If the lease is lost, the scope is cancelled and [LockLostException] is thrown. If the body
      * fails with another exception, that one is thrown, and the loss is added as suppressed. If the
      * backend doesn't reply at the end, the release continues in the background until the
      * deadline, and a warning is logged.
@@ -63,7 +68,7 @@ public class Lock internal constructor(
      * @param timeout the timeout, as for [acquire]
      * @throws LockLostException if the lock was lost
      */
-    public suspend fun <T> withLock(timeout: Duration? = null, body: suspend (Lease) -> T): T =
+    public suspend fun <T> withLock(timeout: Duration? = null, body: suspend CoroutineScope.(Lease) -> T): T =
         acquire(timeout).runAndRelease(body)
 
     override fun toString(): String = "Lock[$name]"

@@ -403,6 +403,19 @@ class LockTest {
     }
 
     @Test
+    fun g3TheTokenOfSeveralNamesBelongsToTheLeasesName() = test {
+        with("memory") { client ->
+            // The first name sorts first in UTF-16, but last in UTF-8.
+            val lock = client.lockAll(listOf("\uD83D\uDD12", "\uFF21"))
+            lock.withLock { lease ->
+                assertEquals(lease.tokens[lease.name], lease.token)
+                assertEquals("\uFF21", lease.name)
+                assertEquals(lease.name, lock.name)
+            }
+        }
+    }
+
+    @Test
     fun withLockGivesTheResultAndNests() = test {
         with("memory") { client ->
             val result = client.lock("a").withLock(5.seconds) { outer ->
