@@ -93,6 +93,8 @@ pub(super) struct Connector {
     pub(super) options: zk::Connector,
     /// The servers, in the order of the next attempts. The one in use is last.
     pub(super) hosts: Vec<String>,
+    /// The server that accepted the client's latest connection, of any session.
+    pub(super) latest_host: Arc<Mutex<Option<String>>>,
     pub(super) chroot: String,
     pub(super) certificates: Option<Arc<Certificates>>,
 }
@@ -134,6 +136,7 @@ impl Connector {
             let invalid = |_| RequestError::Invalid("the chroot in the URL is invalid".to_owned());
             client = client.chroot(self.chroot.as_str()).map_err(invalid)?;
         }
+        *lock_mutex(&self.latest_host) = Some(host.clone());
         Ok(Connection { client, task })
     }
 

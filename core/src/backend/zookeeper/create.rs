@@ -160,7 +160,9 @@ impl NodeTask<'_> {
                 Err(error) => Err(error),
             };
             match found {
-                Err(RequestError::ReplyLost) => self.wait_before_retry().await,
+                Err(RequestError::ReplyLost | RequestError::Busy(_)) => {
+                    self.wait_before_retry().await
+                }
                 Err(RequestError::SessionEnded) => return pending().await,
                 found => return found,
             }

@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -247,7 +247,21 @@ impl Heartbeat {
         self.beats.send_modify(|beats| beats.acknowledged = number);
     }
 
+    /// Revokes the leases whose nodes were deleted or replaced.
     async fn check_held_nodes(&self, nodes: &[Arc<LockNode>]) -> Result<(), RequestError> {
+        // The reads are sent after the write, so they see at least the state that the leader saw.
+        let reads = join_all(nodes.iter().map(|node| node.check_identity(&self.session)));
+        let (mut result, identities) = join(self.check_paths_exist(nodes), reads).await;
+        for (node, identity) in nodes.iter().zip(identities) {
+            match identity {
+                Err(RequestError::NoNode) => self.revoke_lease_of_deleted_node(node),
+                identity => result = result.and(identity),
+            }
+        }
+        result
+    }
+
+    async fn check_paths_exist(&self, nodes: &[Arc<LockNode>]) -> Result<(), RequestError> {
         let mut nodes: Vec<&Arc<LockNode>> = nodes.iter().collect();
         loop {
             let paths: Vec<&str> = nodes.iter().filter_map(|node| node.path()).collect();

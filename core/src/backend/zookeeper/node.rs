@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use futures_util::future::select_all;
+use futures_util::future::{join, select_all};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -64,6 +64,8 @@ pub(super) struct LockNode {
     /// Cancelled when another program has deleted the node.
     deleted_externally: CancellationToken,
     path: OnceLock<String>,
+    /// The id of the transaction that created the node. It is set only in the plain layout.
+    czxid: OnceLock<i64>,
     heartbeat: OnceLock<Weak<Heartbeat>>,
     /// True if a delete request was sent before the session's deadline, while the lease was valid.
     delete_sent_before_deadline: AtomicBool,
@@ -79,6 +81,7 @@ impl LockNode {
             releasing: CancellationToken::new(),
             deleted_externally: CancellationToken::new(),
             path: OnceLock::new(),
+            czxid: OnceLock::new(),
             heartbeat: OnceLock::new(),
             delete_sent_before_deadline: AtomicBool::new(false),
         }
@@ -100,6 +103,20 @@ impl LockNode {
     /// Returns the full path of the node, if it is already known.
     pub(super) fn path(&self) -> Option<&str> {
         self.path.get().map(String::as_str)
+    }
+
+    /// Fails with `NoNode` if a plain node's path no longer leads to this node.
+    ///
+    /// Sequence numbers restart in a new lock directory, so a successor can get the same path. The
+    /// other layouts need no request, because their paths contain the owner id.
+    pub(super) async fn check_identity(&self, session: &Session) -> Result<(), RequestError> {
+        let (Some(path), Some(&czxid)) = (self.path(), self.czxid.get()) else { return Ok(()) };
+        match session.exists(path).await {
+            Ok(Some(stat)) if stat.czxid == czxid => Ok(()),
+            // A session may read each node that it has created.
+            Ok(_) | Err(RequestError::NoAuth) => Err(RequestError::NoNode),
+            Err(error) => Err(error),
+        }
     }
 
     /// Returns the heartbeat of the node's session, or `None` if the session isn't open yet or has
@@ -240,6 +257,9 @@ impl NodeTask<'_> {
             return self.node.reject(RequestError::Unimplemented);
         };
         let _ = self.node.path.set(path.clone());
+        if self.layout.naming == NodeLayout::Plain {
+            let _ = self.node.czxid.set(stat.czxid);
+        }
         self.heartbeat.register_node(self.node);
         let outcome = tokio::select! {
             biased;
@@ -306,10 +326,13 @@ impl NodeTask<'_> {
                 Some(children) => children,
                 None => {
                     self.wait_until_connected().await;
-                    match self.session().list(self.directory).await {
+                    let listing = self.session().list(self.directory);
+                    let (children, identity) =
+                        join(listing, self.node.check_identity(self.session())).await;
+                    match identity.and(children) {
                         Ok(children) => children,
                         Err(RequestError::NoNode) => return WaitOutcome::NodeDeleted,
-                        Err(RequestError::ReplyLost) => {
+                        Err(RequestError::ReplyLost | RequestError::Busy(_)) => {
                             self.wait_before_retry().await;
                             continue;
                         }
@@ -357,7 +380,7 @@ impl NodeTask<'_> {
             let watch = match self.session().watch(&path).await {
                 Ok((true, watch)) => watch,
                 Ok((false, _)) => return Ok(()),
-                Err(RequestError::ReplyLost) => {
+                Err(RequestError::ReplyLost | RequestError::Busy(_)) => {
                     self.wait_before_retry().await;
                     continue;
                 }
@@ -382,33 +405,37 @@ impl NodeTask<'_> {
         }
     }
 
-    /// Deletes the node. Retries until a server replies.
+    /// Deletes the node. Retries until a server has carried out or rejected the request.
     async fn delete_node(&self, path: &str) -> Result<ReleaseReply, RequestError> {
+        let sent_in_time = &self.node.delete_sent_before_deadline;
         loop {
             self.wait_until_connected().await;
-            let sent = Instant::now();
-            // Set the flag before sending the delete, because the session may end before the reply
-            // arrives. `run_task` then uses the flag to decide if the lease was released or lost.
-            let in_time = sent < self.heartbeat.deadline();
-            let tried_before =
-                self.node.delete_sent_before_deadline.fetch_or(in_time, Ordering::AcqRel);
-            match self.session().delete(path).await {
-                Ok(()) => {
-                    self.heartbeat.record_write(sent);
-                    return Ok(ReleaseReply::Released);
-                }
-                Err(RequestError::NoNode) => {
-                    self.heartbeat.record_write(sent);
-                    return Ok(if tried_before {
-                        ReleaseReply::Released
-                    } else {
-                        ReleaseReply::Lost
-                    });
-                }
-                Err(RequestError::ReplyLost) => self.wait_before_retry().await,
+            let tried_before = sent_in_time.load(Ordering::Acquire);
+            match self.delete_once(path).await {
+                Ok(()) => return Ok(ReleaseReply::Released),
+                Err(RequestError::NoNode) if tried_before => return Ok(ReleaseReply::Released),
+                Err(RequestError::NoNode) => return Ok(ReleaseReply::Lost),
+                Err(RequestError::ReplyLost) => {}
+                // A throttled delete has no effect, so it can't explain a missing node.
+                Err(RequestError::Busy(_)) => sent_in_time.store(tried_before, Ordering::Release),
                 Err(RequestError::SessionEnded) => return pending().await,
                 Err(error) => return Err(error),
             }
+            self.wait_before_retry().await;
         }
+    }
+
+    async fn delete_once(&self, path: &str) -> Result<(), RequestError> {
+        self.node.check_identity(self.session()).await?;
+        let sent = Instant::now();
+        // Set the flag before sending the delete, because the session may end before the reply
+        // arrives. `run_task` then uses the flag to decide if the lease was released or lost.
+        let in_time = sent < self.heartbeat.deadline();
+        self.node.delete_sent_before_deadline.fetch_or(in_time, Ordering::AcqRel);
+        let result = self.session().delete(path).await;
+        if matches!(result, Ok(()) | Err(RequestError::NoNode)) {
+            self.heartbeat.record_write(sent);
+        }
+        result
     }
 }

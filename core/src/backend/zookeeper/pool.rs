@@ -147,6 +147,7 @@ impl SessionPool {
         let session = match session {
             Ok(session) => session,
             Err(error) => {
+                self.config.forget_latest_host();
                 self.remove_session(ttl, generation);
                 open_result.send_replace(Some(Err(error)));
                 return;

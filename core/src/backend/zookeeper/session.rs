@@ -55,6 +55,8 @@ pub(super) struct SessionConfig {
     certificates: Option<Arc<Certificates>>,
     /// True if sessions log in with SASL. It is set once a server has accepted a session's request.
     uses_sasl: OnceLock<bool>,
+    /// The server that a new session tries first, because any other may be silent.
+    latest_host: Arc<Mutex<Option<String>>>,
     /// The time that a server may take to reply, derived from the request and connect timeouts.
     server_reply_timeout: Duration,
 }
@@ -113,8 +115,19 @@ impl SessionConfig {
         let certificates = Certificates::load_if_given(&settings.tls)?.map(Arc::new);
         // If one server hangs, the rest of the connect timeout must be enough to try another.
         let server_reply_timeout = settings.request_timeout.min(settings.connect_timeout * 2 / 5);
-        let uses_sasl = OnceLock::new();
-        Ok(SessionConfig { address, passwords, certificates, uses_sasl, server_reply_timeout })
+        Ok(SessionConfig {
+            address,
+            passwords,
+            certificates,
+            uses_sasl: OnceLock::new(),
+            latest_host: Arc::default(),
+            server_reply_timeout,
+        })
+    }
+
+    /// Makes the next session begin with a random server. Call this after a session failed to open.
+    pub(super) fn forget_latest_host(&self) {
+        *lock_mutex(&self.latest_host) = None;
     }
 
     /// Opens a session that ends about `ttl` after the client's last request. Tries each host once.
@@ -152,12 +165,14 @@ impl SessionConfig {
                 false => options.with_auth("digest", format!("{user}:{password}").as_bytes()),
             };
         }
-        // A random order spreads the sessions over the servers.
+        // A random order spreads the clients over the servers.
         let mut hosts = self.address.hosts.clone();
-        hosts.sort_by_cached_key(|_| random_bytes::<8>());
+        let latest = lock_mutex(&self.latest_host).clone();
+        hosts.sort_by_cached_key(|host| (Some(host) != latest.as_ref(), random_bytes::<8>()));
         let mut connector = Connector {
             options,
             hosts,
+            latest_host: self.latest_host.clone(),
             chroot: self.address.chroot.clone(),
             certificates: self.certificates.clone(),
         };

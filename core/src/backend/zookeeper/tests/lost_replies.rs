@@ -184,3 +184,37 @@ async fn an_inspection_whose_reply_is_lost_is_repeated() {
     let info = expect_soon("the inspection", fixture.zookeeper.inspect(&holder.name)).await;
     assert_eq!(info.unwrap().holders.len(), 1);
 }
+
+/// Answers the next request of this kind with the error `Throttled`, and leaves it without effect.
+fn throttle_once(fixture: &Fixture, op: Op) {
+    let mut next = Some(Frame::Request(op));
+    fixture.proxy.edit(move |frame, body| match next.take_if(|next| *next == frame) {
+        Some(Frame::Request(_)) => {
+            // The path begins at byte 12, and now names no node.
+            body[13] = b'~';
+            next = Some(Frame::Reply(op));
+        }
+        Some(Frame::Reply(_)) => body[12..16].copy_from_slice(&(-127_i32).to_be_bytes()),
+        None => {}
+    });
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
+async fn g7_a_throttled_request_leaves_no_node_and_costs_no_place_in_the_queue() {
+    for layout in ["curator", "plain"] {
+        for op in [Op::Delete, Op::List, Op::Exists] {
+            let fixture = Fixture::with_layout(layout).await;
+            let (holder, _) = fixture.hold(TTL).await;
+            let waiting = fixture.add_waiter(TTL).await;
+            throttle_once(&fixture, op);
+            let last = if op == Op::List { None } else { Some(fixture.add_waiter(TTL).await) };
+            assert_eq!(fixture.release(&holder).await, ReleaseReply::Released, "{layout} {op:?}");
+            for waiter in [waiting].into_iter().chain(last) {
+                fixture.poll_until_granted(&waiter).await;
+                fixture.release(&waiter).await;
+            }
+            assert!(fixture.nodes().await.is_empty(), "{layout} {op:?}");
+        }
+    }
+}

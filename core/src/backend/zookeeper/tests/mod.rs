@@ -30,6 +30,7 @@ mod admin;
 mod deadlines;
 mod limits;
 mod lost_replies;
+mod plain;
 mod release;
 mod round_trips;
 mod session_safety;

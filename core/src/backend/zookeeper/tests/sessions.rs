@@ -200,3 +200,41 @@ async fn g2_a_reconnect_tries_the_failed_server_last() {
         (current, other) = (other, current);
     }
 }
+
+/// Connects through three proxies, and returns first the proxy that has the session.
+async fn connect_to_three_hosts(options: &str) -> (ZooKeeper, [ZooKeeperProxy; 3]) {
+    let mut proxies = [(); 3].map(|()| start_proxy());
+    let hosts = proxies.each_ref().map(ZooKeeperProxy::host).join(",");
+    let zookeeper = connect(&format!("zookeeper://{hosts}/{options}")).await;
+    proxies.sort_by_cached_key(|proxy| !proxy.take_requests().contains(&Op::Exists));
+    (zookeeper, proxies)
+}
+
+/// Opens a session with a ttl of its own.
+async fn opens_session(zookeeper: &ZooKeeper, number: u64) -> bool {
+    zookeeper.inner.sessions.get(TTL + ms(number)).heartbeat().await.is_ok()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
+async fn g4_new_sessions_begin_with_the_server_of_the_last_one() {
+    let (zookeeper, [_used, others @ ..]) = connect_to_three_hosts("").await;
+    let opening = (1..=8).map(|number| opens_session(&zookeeper, number));
+    assert_eq!(futures_util::future::join_all(opening).await, [true; 8]);
+    assert!(others.iter().all(|proxy| proxy.take_requests().is_empty()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: make test-core"]
+async fn g4_new_sessions_leave_a_silent_server_even_if_it_takes_the_whole_connect_timeout_slow() {
+    let (zookeeper, proxies) = connect_to_three_hosts("?fl.connect_timeout_ms=1500").await;
+    // The open session keeps its server, so only the failure can change the order.
+    proxies[0].set_rule(|frame| match frame {
+        Frame::Request(Op::Connect) => Action::Discard,
+        _ => Action::Pass,
+    });
+    wait_until("a session", || opens_session(&zookeeper, 1)).await;
+    for number in 2..10 {
+        assert!(opens_session(&zookeeper, number).await);
+    }
+}
