@@ -25,6 +25,8 @@ use crate::runtime::clock::Instant;
 const MIN_RENEWAL_DELAY: Duration = Duration::from_millis(5);
 /// The maximum delay before a failed renewal is retried.
 const MAX_RETRY_DELAY: Duration = Duration::from_millis(250);
+/// The most time by which a renewal is advanced, so that it can share a request with others.
+const MAX_RENEWAL_ADVANCE: Duration = Duration::from_secs(1);
 
 /// The waiters and leases of one client, by owner id.
 ///
@@ -237,6 +239,8 @@ pub(super) struct DueLeases {
 pub(super) struct RenewalId {
     pub(super) owner: OwnerId,
     number: u64,
+    /// The time that a success adds, counted from the request.
+    ttl: Duration,
 }
 
 /// The replies to renewals that were sent together.
@@ -268,19 +272,17 @@ impl RegistryState {
     ) -> AddLeaseOutcome {
         let deadline = held.deadline();
         let ttl = held.waiter.ttl;
-        let delay = if policy == RenewPolicy::Once {
+        let next = match policy {
+            RenewPolicy::Always => {
+                // A slow reply, or the wait for further names, has used up part of the interval.
+                let used = ttl.saturating_sub(now.until(held.grant_deadline()) + drift_margin(ttl));
+                align_renewal(now.plus((ttl / 3).saturating_sub(used)), ttl).max(now)
+            }
             // The delay saves a request if the lease is released quickly.
-            (ttl / 10).min(Duration::from_millis(500))
-        } else {
-            // A slow reply, or the wait for further names, has used up part of the interval.
-            let used = ttl.saturating_sub(now.until(deadline) + drift_margin(ttl));
-            renewal_interval(held).saturating_sub(used)
+            RenewPolicy::Once => now.plus((ttl / 10).min(Duration::from_millis(500))),
+            RenewPolicy::Never => deadline,
         };
-        let next = if policy == RenewPolicy::Never || !held.can_extend() {
-            deadline
-        } else {
-            now.plus(delay).min(deadline)
-        };
+        let next = next.min(deadline);
         let owner = held.waiter.owner;
         let waiter = self.remove(owner);
         let lease = ScheduledLease { held: held.clone(), policy, due: next, renewals_sent: 0 };
@@ -335,18 +337,23 @@ impl RegistryState {
                     due.lost.push(lease.held.clone());
                 }
                 self.remove(owner);
-            } else if lease.policy == RenewPolicy::Never || !lease.held.can_extend() {
+            } else if lease.policy == RenewPolicy::Never {
                 self.reschedule(owner, deadline);
             } else {
                 lease.renewals_sent += 1;
-                due.renew.push((
-                    lease.held.renewal_request(lease.held.waiter.ttl, now),
-                    RenewalId { owner, number: lease.renewals_sent },
-                ));
+                let (held, left) = (&lease.held, now.until(deadline));
+                let (ttl, timeout) = if held.can_extend() {
+                    (held.waiter.ttl, held.request_timeout.min(left / 3))
+                } else {
+                    // The lease lasts until `max_hold`, so this renewal only looks for a loss.
+                    (held.waiter.ttl.min(left), held.request_timeout)
+                };
+                let id = RenewalId { owner, number: lease.renewals_sent, ttl };
+                due.renew.push((held.renewal_request(ttl, now), id));
                 // Schedule a retry now, in case no reply arrives. A stalled server then still gets
                 // another renewal before the deadline.
-                let timeout = lease.held.request_timeout.min(now.until(deadline) / 3);
-                self.reschedule(owner, now.plus(timeout.max(MIN_RENEWAL_DELAY)).min(deadline));
+                let retry = retry_time(held, timeout, now);
+                self.reschedule(owner, retry.min(deadline));
             }
         }
         due
@@ -381,17 +388,18 @@ impl RegistryState {
     ) -> Option<RenewalFailure> {
         let lease = self.lease(id.owner)?;
         let held = lease.held.clone();
+        let ttl = held.waiter.ttl;
         let mut failure = None;
         let next = match result {
             Ok(RenewReply::Renewed(validity)) => {
-                held.extend(held.waiter.ttl, sent, validity, now);
+                held.extend(id.ttl, sent, validity, now);
                 if lease.policy == RenewPolicy::Once {
                     lease.policy = RenewPolicy::Never;
                 }
-                if lease.policy == RenewPolicy::Never || !held.can_extend() {
+                if lease.policy == RenewPolicy::Never {
                     held.deadline()
                 } else {
-                    sent.plus(renewal_interval(&held)).max(now)
+                    align_renewal(sent.plus(ttl / 3), ttl).max(now)
                 }
             }
             Ok(RenewReply::Lost) => {
@@ -405,7 +413,7 @@ impl RegistryState {
                 if lease.renewals_sent != id.number {
                     return failure;
                 }
-                now.plus((held.waiter.ttl / 30).clamp(MIN_RENEWAL_DELAY, MAX_RETRY_DELAY))
+                retry_time(&held, (ttl / 30).min(MAX_RETRY_DELAY), now)
             }
         };
         self.reschedule(id.owner, next.min(held.deadline()));
@@ -428,12 +436,22 @@ impl RegistryState {
     }
 }
 
-/// Returns the interval between renewals: `ttl / 3`, minus up to 10% jitter.
+/// Rounds the time of a renewal down, by a tenth of the interval at most, so that the leases of one
+/// ttl share their requests. With a request for each lease, a slow server would exhaust the pool.
+fn align_renewal(latest: Instant, ttl: Duration) -> Instant {
+    let step = (ttl / 30).min(MAX_RENEWAL_ADVANCE).as_nanos() as u64;
+    Instant::from_nanos(latest.as_nanos() / step * step)
+}
+
+/// Returns the time of a renewal's retry, which follows within `delay`.
 ///
-/// The jitter spreads out the renewals of leases that were acquired at the same time.
-fn renewal_interval(held: &HeldLease) -> Duration {
-    let ttl = held.waiter.ttl;
-    ttl / 3 - held.waiter.owner.jitter(ttl / 30)
+/// Once a lease has gone half its ttl without a renewal, jitter takes the lease out of its batch,
+/// because another lease may be blocking that batch.
+fn retry_time(held: &HeldLease, mut delay: Duration, now: Instant) -> Instant {
+    if held.can_extend() && now.until(held.deadline()) < held.waiter.ttl / 2 {
+        delay -= held.waiter.owner.jitter(delay / 2);
+    }
+    now.plus(delay.max(MIN_RENEWAL_DELAY))
 }
 
 #[cfg(test)]

@@ -11,9 +11,9 @@ SERVICE = QUORUM + "lua/service.lua"
 
 MUTANTS = [
     ("simulated: the watchdog never retries a renewal", CORE + "leases/registry.rs",
-           "now.plus(timeout.max(MIN_RENEWAL_DELAY)).min(deadline)", "{ let _ = timeout; deadline }",
+           "retry.min(deadline)", "{ let _ = retry; deadline }",
            CORE + "leases/registry.rs",
-           "now.plus((held.waiter.ttl / 30).clamp(MIN_RENEWAL_DELAY, MAX_RETRY_DELAY))", "held.deadline()"),
+           "retry_time(&held, (ttl / 30).min(MAX_RETRY_DELAY), now)", "held.deadline()"),
     ("simulated: an acquire gives up after 5 s of an outage", CORE + "protocol/timeouts.rs",
            "if self.config.has_connected || is_recovering {", "if is_recovering {"),
     ("simulated: releases and manual renewals are never retried", CORE + "leases/retry.rs",

@@ -31,17 +31,26 @@ fn lease(number: u64, options: LockOptions) -> Arc<HeldLease> {
 }
 
 fn counted_lease(number: u64, options: LockOptions, counters: Arc<Counters>) -> HeldLease {
+    lease_since(0, owner(number), &options, counters)
+}
+
+fn lease_since(
+    began: u64,
+    owner: OwnerId,
+    options: &LockOptions,
+    counters: Arc<Counters>,
+) -> HeldLease {
     let waiter = LockRequest {
-        owner: owner(number),
+        owner,
         name: Name::new("a").unwrap(),
         ttl: ms(30_000),
         limit: 1,
         metadata: "".into(),
         missed_claim: false,
     };
-    let deadline = at(29_698);
-    let grant = Grant { token: Token::new(1).unwrap(), sent: at(0), deadline };
-    HeldLease::new(Arc::new(waiter), grant, &options, ms(2_000), false, at(0), counters)
+    let deadline = at(began + 29_698);
+    let grant = Grant { token: Token::new(1).unwrap(), sent: at(began), deadline };
+    HeldLease::new(Arc::new(waiter), grant, options, ms(2_000), false, at(began), counters)
 }
 
 fn auto_renewed_lease() -> Arc<HeldLease> {
@@ -92,36 +101,67 @@ fn g2_a_lease_is_renewed_after_a_third_of_its_ttl_and_its_deadline_moves() {
     assert_eq!(next(&entries), at(20_000));
 }
 
+/// Returns 400 leases that began within four seconds.
+fn many_leases(options: &LockOptions) -> (RegistryState, Vec<Arc<HeldLease>>) {
+    let mut entries = RegistryState::default();
+    let leases = Vec::from_iter((0..400).map(|number| {
+        let began = number * 10;
+        let owner = format!("{:032x}", number * 2_654_435_761).parse().unwrap();
+        let held = Arc::new(lease_since(began, owner, options, Arc::default()));
+        entries.add_lease(&held, RenewPolicy::Always, at(began));
+        let delay = at(began).until(entries.lease(held.waiter.owner).unwrap().due);
+        assert!(delay >= ms(9_000) && delay <= ms(10_000), "{delay:?}");
+        held
+    }));
+    (entries, leases)
+}
+
+/// Runs the watchdog for 70 s, and returns the number of its requests. Each reply takes `lag`
+/// milliseconds, but a batch with the `blocked` lease gets none.
+fn run_watchdog(entries: &mut RegistryState, lag: u64, blocked: Option<OwnerId>) -> usize {
+    let (mut in_flight, mut requests) = (BTreeMap::new(), 0);
+    for now in 4_000..70_000 {
+        if let Some(reply) = in_flight.remove(&now) {
+            entries.apply_replies(reply, at(now));
+        }
+        let due = entries.take_due_leases(at(now)).renew;
+        let renewal_ids: Vec<_> = due.into_iter().map(|(_, id)| id).collect();
+        requests += usize::from(!renewal_ids.is_empty());
+        if renewal_ids.iter().all(|id| Some(id.owner) != blocked) {
+            let results = Ok(renewal_ids.iter().map(|_| success()).collect());
+            in_flight.insert(now + lag, BatchReply { sent: at(now), renewal_ids, results });
+        }
+    }
+    requests
+}
+
 #[test]
-fn g2_jitter_only_shortens_the_renewal_interval() {
-    for _ in 0..100 {
-        let held = auto_renewed_lease();
-        let waiter = LockRequest { owner: OwnerId::random(), ..waiter_of(&held) };
-        let grant = Grant { token: held.token, sent: at(0), deadline: held.deadline() };
-        let options = LockOptions::new();
-        let held = HeldLease::new(
-            Arc::new(waiter),
-            grant,
-            &options,
-            ms(2_000),
-            false,
-            at(0),
-            Arc::default(),
-        );
-        assert!(renewal_interval(&held) > ms(8_999) && renewal_interval(&held) <= ms(10_000));
+fn g2_leases_of_one_ttl_share_their_renewals_even_if_the_server_lags() {
+    for max_hold in [None, Some(ms(71_000))] {
+        let (mut entries, leases) = many_leases(&LockOptions::new().max_hold(max_hold));
+        let requests = run_watchdog(&mut entries, 3_000, None);
+        assert!(requests <= 60, "{requests} requests with a max_hold of {max_hold:?}");
+        assert!(leases.iter().all(|held| held.state_at(at(70_000)) == LeaseState::Held));
     }
 }
 
-fn waiter_of(held: &HeldLease) -> LockRequest {
-    let LockRequest { owner, name, ttl, metadata, .. } = &*held.waiter;
-    LockRequest {
-        owner: *owner,
-        name: name.clone(),
-        ttl: *ttl,
-        limit: 1,
-        metadata: metadata.clone(),
-        missed_claim: false,
-    }
+#[test]
+fn g2_a_lease_that_blocks_its_batch_costs_no_other_lease() {
+    let (mut entries, leases) = many_leases(&LockOptions::new());
+    run_watchdog(&mut entries, 1, Some(leases[150].waiter.owner));
+    let lost = (0..400).filter(|&n| leases[n].state_at(at(70_000)) == LeaseState::Lost);
+    assert_eq!(Vec::from_iter(lost), [150]);
+}
+
+#[test]
+fn g2_a_renewal_that_ends_at_max_hold_gives_a_successor_no_further_time() {
+    let first = lease(1, LockOptions::new().max_hold(ms(15_000)));
+    let mut entries = entries(&first, RenewPolicy::Always);
+    let round = one_renewal(&mut entries, at(10_000));
+    let next = Arc::new(first.with_same_grant(&LockOptions::new(), at(10_001), Arc::default()));
+    entries.add_lease(&next, RenewPolicy::Always, at(10_001));
+    deliver_reply(&mut entries, round, 10_000, success(), 10_002);
+    assert_eq!(next.deadline(), at(29_698));
 }
 
 #[test]
@@ -244,7 +284,7 @@ fn g2_a_late_grant_does_not_postpone_the_first_renewal() {
 fn g2_max_hold_caps_every_deadline() {
     let held = lease(1, LockOptions::new().max_hold(ms(45_000)));
     let mut entries = entries(&held, RenewPolicy::Always);
-    for sent in [10_000, 20_000] {
+    for sent in [10_000, 20_000, 30_000, 40_000] {
         let round = one_renewal(&mut entries, at(sent));
         deliver_reply(&mut entries, round, sent, success(), sent);
     }
