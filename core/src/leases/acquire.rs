@@ -106,15 +106,17 @@ impl LockSpec {
                     None => all = Some(lease),
                 }
             }
-            // Start over if one of the leases was lost while waiting for the remaining names.
-            if let Some(mut all) = all.filter(LeaseGuard::is_held) {
+            let mut all = all.expect("a lock has at least one name");
+            if all.is_held() {
                 all.apply_options(options);
-                // A forced close may have missed these new leases, so don't return them.
-                if let Err(closed) = client.check_usable() {
-                    all.leases.iter().for_each(|held| held.skip_min_hold());
-                    return Err(closed);
-                }
-                return Ok(Some(all));
+                return all.unless_closed().map(Some);
+            }
+            // A name was lost during the wait for the others, so start over if there is time.
+            client.check_usable()?;
+            if mode == AcquireMode::Try || deadline.is_some_and(|end| end <= Instant::now()) {
+                let message = "one name was lost before the others were acquired; try again, and raise the ttl if the server is slow";
+                let error = Error::unavailable(message).with_source(all.lost_error());
+                return Err(error.for_lock(&self.names[0]));
             }
         }
     }

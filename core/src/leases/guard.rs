@@ -57,6 +57,16 @@ impl LeaseGuard {
         self.leases.release_all_on_loss(&self.client);
     }
 
+    /// Returns this new guard, unless the client is closed, because `close` only knows the leases
+    /// that it found in the registry. No work has run then, so the release starts no cooldown.
+    pub(super) fn unless_closed(self) -> Result<Self> {
+        if let Err(closed) = self.client.check_usable() {
+            self.leases.iter().for_each(|held| held.skip_min_hold());
+            return Err(closed);
+        }
+        Ok(self)
+    }
+
     pub(crate) fn is_held(&self) -> bool {
         !self.client.is_forked() && self.leases.is_held()
     }

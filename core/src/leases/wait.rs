@@ -132,8 +132,7 @@ impl<'a> Acquire<'a> {
                 Ok(NextStep::Send) => {}
                 Ok(NextStep::Claim) => {
                     if let Some(lease) = self.claim_offer() {
-                        // `close` may have missed this lease; see `into_lease`.
-                        return self.client.check_usable().map(|()| Some(lease));
+                        return lease.unless_closed().map(Some);
                     }
                 }
                 Ok(NextStep::Busy) => return Ok(None),
@@ -408,10 +407,7 @@ impl<'a, 'b> Waiter<'a, 'b> {
         let held = held.in_session(client.settings.backend_kind.uses_sessions());
         let held = Arc::new(held.in_turn(turn_entry, grant.token));
         client.add_lease(&held, RenewPolicy::Never);
-        let lease = LeaseGuard::new(held, Arc::clone(client), holder_trace.clone());
-        // `close` only knows the leases that it finds in the registry, so it may have missed
-        // this one. If the client is closed, dropping `lease` here releases it.
-        client.check_usable().map(|()| lease)
+        LeaseGuard::new(held, Arc::clone(client), holder_trace.clone()).unless_closed()
     }
 
     /// Like [`take_withdrawal`](Self::take_withdrawal), for the end of the whole acquire.

@@ -41,7 +41,7 @@
 //! the outage was long enough to end the next holder's lease.
 
 use std::hash::Hasher;
-use std::panic::catch_unwind;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -64,6 +64,8 @@ pub mod redis;
 mod safety;
 mod scenarios;
 mod servers;
+#[cfg(test)]
+mod tests;
 mod travel;
 mod turns;
 mod workload;
@@ -91,7 +93,15 @@ pub struct Report {
 ///
 /// Returns the message of a broken promise, or of a panic in fencelock.
 pub fn simulate(seed: u64, mode: Mode) -> Result<Report, String> {
-    let result = catch_unwind(|| {
+    run_in_world(seed, mode, history::run)
+}
+
+fn run_in_world<F: Future<Output = ()> + 'static>(
+    seed: u64,
+    mode: Mode,
+    story: impl FnOnce(Rc<World>) -> F,
+) -> Result<Report, String> {
+    let result = catch_unwind(AssertUnwindSafe(|| {
         fencelock::host::install(&host::Simulator);
         fencelock::engine::cache_process_id();
         executor::start(seed);
@@ -99,7 +109,7 @@ pub fn simulate(seed: u64, mode: Mode) -> Result<Report, String> {
         network::reset(plan.round_trip / 2);
         let world = Rc::new(World::new(plan, mode));
         trace!(world, "{:?}", world.plan);
-        executor::run(history::run(world.clone()), || safety::check_leases(&world));
+        executor::run(story(world.clone()), || safety::check_leases(&world));
         let grants = world.calls.borrow().iter().filter(|call| !call.tokens.is_empty()).count();
         Report {
             outages: world.outages.borrow().len() as u64,
@@ -109,7 +119,7 @@ pub fn simulate(seed: u64, mode: Mode) -> Result<Report, String> {
             fingerprint: world.fingerprint.borrow().finish(),
             recording: world.recording.take(),
         }
-    })
+    }))
     .map_err(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str);
         let text = text.or(panic.downcast_ref::<&str>().copied()).unwrap_or("a panic");

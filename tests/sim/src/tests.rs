@@ -1,0 +1,126 @@
+//! Fixed cases on simulated time, with one healthy Redis.
+
+use fencelock::{Client, ErrorKind, LockOptions, LockState};
+use futures_util::future::join;
+
+use super::*;
+use crate::executor::{Process, cancel_after, now, sleep};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Runs `test` with two clients of one process.
+fn run(test: impl AsyncFnOnce(&World, Client, Client) + 'static) {
+    let story = |world: Rc<World>| async move {
+        servers::start(&world, 0);
+        let program = Process::new(1.0).spawn(async move {
+            let connect = async || workload::connect(&world, false).await.unwrap();
+            let (client, rival) = (connect().await, connect().await);
+            client
+                .lock("load the scripts")
+                .unwrap()
+                .acquire()
+                .await
+                .unwrap()
+                .release()
+                .await
+                .unwrap();
+            test(&world, client, rival).await;
+        });
+        program.await;
+    };
+    assert_eq!(run_in_world(0, Mode::Quiet, story).err(), None);
+}
+
+fn delay_replies(lag: Duration) {
+    network::with_link(Process::current(), 0, |link| link.set_lag(lag));
+}
+
+#[test]
+fn g2_a_lease_with_max_hold_notices_a_loss_within_a_third_of_its_ttl() {
+    run(async |world, client, rival| {
+        for (max_hold, loss) in [(28, 1), (28, 11), (60, 1), (60, 41)] {
+            let options = LockOptions::new().max_hold(SECOND * max_hold);
+            let lease = client.lock_with("a", options).unwrap().acquire().await.unwrap();
+            sleep(SECOND * loss).await;
+            assert!(rival.force_release("a").await.unwrap());
+            sleep(SECOND * 10 + world.plan.prompt()).await;
+            assert!(lease.is_lost(), "max_hold of {max_hold} s, loss after {loss} s");
+        }
+    });
+}
+
+#[test]
+fn g4_looking_for_a_loss_does_not_keep_the_lock_beyond_max_hold() {
+    run(async |world, client, rival| {
+        let options = LockOptions::new().max_hold(SECOND * 29);
+        let lease = client.lock_with("a", options).unwrap().acquire().await.unwrap();
+        sleep(SECOND * 28).await;
+        let left = rival.inspect("a").await.unwrap().holders[0].ttl_left.unwrap();
+        assert!(lease.is_held() && left < SECOND * 3, "a crash would cost {left:?}");
+        sleep(SECOND + world.plan.prompt()).await;
+        assert_eq!(rival.inspect("a").await.unwrap().state, LockState::Free);
+    });
+}
+
+#[test]
+fn a_short_hold_needs_no_renewal_whatever_its_max_hold() {
+    run(async |world, client, _| {
+        for max_hold in [1, 10, 19, 25, 60] {
+            let options = LockOptions::new().max_hold(SECOND * max_hold);
+            let lease = client.lock_with("a", options).unwrap().acquire().await.unwrap();
+            let requests = world.servers().request_count;
+            sleep(SECOND * 9 / 10).await;
+            assert_eq!(world.servers().request_count, requests, "max_hold of {max_hold} s");
+            lease.release().await.unwrap();
+        }
+    });
+}
+
+#[test]
+fn g4_a_lock_with_several_names_does_not_start_over_after_its_timeout_or_in_a_try() {
+    run(async |_, client, _| {
+        // Each name expires before the reply for the next one arrives.
+        delay_replies(SECOND * 6 / 10);
+        let lock = |names| client.lock_all_with(names, LockOptions::new().ttl(SECOND)).unwrap();
+        let tried = cancel_after(SECOND * 4, lock(["a", "b"]).try_acquire()).await;
+        let waited = cancel_after(SECOND * 6, lock(["c", "d"]).acquire_timeout(SECOND * 2)).await;
+        for error in [tried.expect("an end").unwrap_err(), waited.expect("an end").unwrap_err()] {
+            assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
+        }
+        delay_replies(Duration::ZERO);
+        sleep(SECOND * 2).await;
+        assert!(client.list().await.unwrap().is_empty());
+    });
+}
+
+#[test]
+fn g4_a_lock_with_several_names_starts_over_while_it_has_time() {
+    run(async |_, client, rival| {
+        let second = rival.lock("b").unwrap().acquire().await.unwrap();
+        let (both, began) = (client.lock_all(["a", "b"]).unwrap(), now());
+        let break_first = async {
+            sleep(SECOND).await;
+            assert!(rival.force_release("a").await.unwrap());
+            sleep(SECOND * 15).await;
+            second.release().await.unwrap();
+        };
+        let (lease, ()) = join(both.acquire_timeout(SECOND * 60), break_first).await;
+        lease.unwrap().renew().await.unwrap();
+        assert!(now() - began < SECOND * 20);
+    });
+}
+
+#[test]
+fn g13_an_acquire_that_fails_with_closed_starts_no_cooldown() {
+    run(async |_, client, rival| {
+        let lock = client.lock_with("a", LockOptions::new().min_hold(SECOND * 120)).unwrap();
+        // The caller only sees its grant after the close.
+        let mut acquire = Box::pin(lock.try_acquire());
+        delay_replies(SECOND / 5);
+        assert!(cancel_after(SECOND / 10, &mut acquire).await.is_none());
+        client.close().await;
+        assert_eq!(acquire.await.unwrap_err().kind(), ErrorKind::Closed);
+        sleep(SECOND * 2).await;
+        assert_eq!(rival.inspect("a").await.unwrap().state, LockState::Free);
+    });
+}
