@@ -211,7 +211,7 @@ impl Client {
     /// The report is based on what the servers disclose, so some entries may be unknown. The call
     /// also acquires and releases a lock `fencelock-doctor-ID`, and reports a failure as a risk.
     ///
-    /// `connect` logs a warning if the servers are configured to evict held locks.
+    /// A client logs a warning when it connects, if the servers are configured to evict held locks.
     pub async fn guarantees(&self) -> Result<Vec<Guarantee>> {
         let mut all = self.read(|backend| backend.guarantees()).await?;
         let has_outage = all.iter().any(|it| it.subject == "outage" && it.safety == Safety::Risk);

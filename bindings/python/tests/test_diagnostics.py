@@ -165,13 +165,14 @@ def test_a_lock_carries_its_trace_and_the_waiters_span_links_to_the_holders() ->
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("lazy", [False, True])
 def test_a_server_that_evicts_keys_causes_a_warning(
-    own_redis: RedisServer, caplog: pytest.LogCaptureFixture
+    lazy: bool, own_redis: RedisServer, caplog: pytest.LogCaptureFixture
 ) -> None:
     server = redis.Redis.from_url(own_redis.url)
     server.config_set("maxmemory", "100mb")
     server.config_set("maxmemory-policy", "volatile-lru")
-    with fencelock.connect(own_redis.url):
+    with fencelock.connect(own_redis.url, lazy=lazy) as client, client.lock("a"):
         wait_until(lambda: "the server can evict held locks" in caplog.text)
 
 

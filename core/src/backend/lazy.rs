@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::sync::{OnceCell, oneshot};
 
-use super::select::connect;
+use super::select::{connect, warn_if_eviction_enabled};
 use super::{Backend, EventSink, ReplyFuture, reply_within};
 use crate::config::settings::Settings;
 use crate::config::url::BackendUrl;
@@ -61,9 +61,14 @@ impl LazyBackend {
 impl Connector {
     async fn connect(&self) -> Result<Arc<dyn Backend>> {
         let timeout = self.settings.connect_timeout;
-        let connecting = self
-            .connected
-            .get_or_try_init(|| connect(&self.url, &self.settings, self.events.clone()));
+        let connecting = self.connected.get_or_try_init(|| async {
+            let backend = connect(&self.url, &self.settings, self.events.clone()).await?;
+            // Without `lazy`, this is a forked child, whose parent has already warned.
+            if self.settings.lazy {
+                spawn(warn_if_eviction_enabled(backend.eviction_risk()));
+            }
+            Ok(backend)
+        });
         // The timeout includes the wait for another request's attempt.
         reply_within(timeout, &self.settings.server, connecting).await.cloned()
     }

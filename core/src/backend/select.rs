@@ -15,9 +15,11 @@ use super::mongodb;
 use super::redis;
 #[cfg(feature = "zookeeper")]
 use super::zookeeper;
-use super::{Backend, EventSink, lazy};
+use super::{Backend, EventSink, ReplyFuture, lazy};
 use crate::config::settings::{BackendKind, Settings};
 use crate::config::url::BackendUrl;
+use crate::diagnostics::ADVICE;
+use crate::diagnostics::guarantees::Guarantee;
 use crate::error::{Error, ErrorKind, Result};
 use crate::protocol::instant::{Instant, stall_grace};
 use crate::runtime::clock::with_timeout;
@@ -70,6 +72,15 @@ pub(crate) async fn connect(
     // The drivers have timeouts of their own, which blame the server for a stall of this process.
     let Some(grace) = stall_grace(timeout, due, Instant::now()) else { return Err(error) };
     attempt(grace).await.map_err(|again| if again.is_transient() { error } else { again })
+}
+
+/// Warns about a setting that makes the server evict held locks.
+///
+/// Logs nothing if the server's settings can't be read.
+pub(crate) async fn warn_if_eviction_enabled(eviction: ReplyFuture<Option<Guarantee>>) {
+    if let Ok(Some(Guarantee { text, remedy, .. })) = eviction.await {
+        tracing::warn!(target: ADVICE, detail = text, remedy, "the server can evict held locks");
+    }
 }
 
 fn no_reply(settings: &Settings, timeout: Duration) -> Error {

@@ -18,11 +18,10 @@ use super::registry::{Registry, RenewPolicy};
 use super::release::WITHDRAWAL_TIMEOUT;
 use super::single_flight::{SharedReply, SingleFlight};
 use super::watchdog;
-use crate::backend::{self, Backend, ReplyFuture, reply_within};
+use crate::backend::{self, Backend, reply_within};
 use crate::config::settings::Settings;
 use crate::config::url::BackendUrl;
 use crate::diagnostics::ADVICE;
-use crate::diagnostics::guarantees::Guarantee;
 use crate::diagnostics::info::LockInfo;
 use crate::error::{Error, ErrorKind, Result};
 use crate::name::Name;
@@ -72,7 +71,7 @@ impl ClientInner {
             backend::select::lazy_backend(url, settings, registry.clone())
         } else {
             let backend = backend::select::connect(url, settings, registry.clone()).await?;
-            engine.spawn(warn_if_eviction_enabled(backend.eviction_risk()));
+            engine.spawn(backend::select::warn_if_eviction_enabled(backend.eviction_risk()));
             backend
         };
         warn_if_failover_loses_locks(url, settings);
@@ -242,15 +241,6 @@ fn warn_if_failover_loses_locks(url: &BackendUrl, settings: &Settings) {
             target: ADVICE,
             "a Redis failover can lose the newest locks; set the option replicas to auto (fl.replicas=auto in a URL) to wait for a replica, or to 0 to accept the risk"
         );
-    }
-}
-
-/// Warns about a setting that makes the server evict held locks.
-///
-/// Logs nothing if the server's settings can't be read.
-async fn warn_if_eviction_enabled(eviction: ReplyFuture<Option<Guarantee>>) {
-    if let Ok(Some(Guarantee { text, remedy, .. })) = eviction.await {
-        tracing::warn!(target: ADVICE, detail = text, remedy, "the server can evict held locks");
     }
 }
 
