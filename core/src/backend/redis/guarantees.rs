@@ -37,7 +37,7 @@ impl ServerInfo {
 impl RedisInner {
     pub(super) async fn guarantees(&self) -> Result<Vec<Guarantee>> {
         let mut all = Vec::new();
-        for manager in self.managers().await? {
+        for manager in self.current_managers().await? {
             let info = self.server_info(&manager).await?;
             let fsync: Option<Vec<String>> =
                 self.ask(&manager, cmd("CONFIG").arg("GET").arg("appendfsync")).await?;
@@ -66,8 +66,17 @@ impl RedisInner {
         Ok(None)
     }
 
+    /// Works like [`managers`](Self::managers), but first asks a cluster for its layout. Nodes never
+    /// redirect SCAN or INFO, so their replies wouldn't show a new shard or a failover.
+    pub(super) async fn current_managers(&self) -> Result<Vec<ConnectionManager>> {
+        if let Route::Cluster(cluster) = &self.route {
+            cluster.try_refresh_layout(self.request_timeout / 2).await;
+        }
+        self.managers().await
+    }
+
     /// Returns a connection to each server that stores locks.
-    pub(super) async fn managers(&self) -> Result<Vec<ConnectionManager>> {
+    async fn managers(&self) -> Result<Vec<ConnectionManager>> {
         match &self.route {
             Route::Single(manager) => Ok(vec![manager.clone()]),
             Route::Cluster(cluster) => {

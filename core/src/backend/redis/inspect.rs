@@ -100,7 +100,8 @@ impl RedisInner {
     /// Scans every primary, and returns the names that have a lock key or a queue key.
     async fn scan_all_names(&self) -> Result<BTreeSet<Name>> {
         let mut names = BTreeSet::new();
-        for manager in reply_within(self.request_timeout, &self.server, self.managers()).await? {
+        let managers = self.current_managers();
+        for manager in reply_within(self.request_timeout, &self.server, managers).await? {
             self.scan_names(&manager, &mut names).await?;
         }
         Ok(names)

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use fencelock::{Client, LockOptions, LockState};
+use fencelock_testkit::proxy::Proxy;
 use fencelock_testkit::redis::{RedisCluster, RedisServer, wait_for_replicas};
 use redis::Value;
 
@@ -96,6 +97,40 @@ async fn g2_leases_of_all_nodes_are_renewed_in_one_pipeline_to_each() {
     for lease in leases {
         lease.release().await.unwrap();
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_connects_although_each_seed_needs_most_of_a_second() {
+    let cluster = RedisCluster::start();
+    let seeds = Vec::from_iter((0..12).map(|n| Proxy::to(cluster.nodes[n % 3].port())));
+    seeds.iter().for_each(|seed| seed.delay(ms(200)));
+    for count in [1, 12] {
+        let hosts = Vec::from_iter(seeds[..count].iter().map(Proxy::host)).join(",");
+        Client::connect(&format!("redis-cluster://{hosts}")).await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_that_takes_no_lock_follows_a_failover() {
+    let mut cluster = RedisCluster::start_with(1, NODE_TIMEOUT);
+    let (lister, doctor) = (client(&cluster).await, client(&cluster).await);
+    let name = name_on(&cluster, 0);
+    let old_id: String = cluster.query(0, &["CLUSTER", "MYID"]);
+    wait_for_replicas(
+        &mut cluster.nodes[0].blocking_connection(),
+        &format!("{{fencelock:{name}}}"),
+        1,
+    );
+    cluster.nodes[0].kill();
+    for node in 1..cluster.nodes.len() {
+        cluster.wait_for_reply(node, &["CLUSTER", "NODES"], |nodes| {
+            nodes.lines().any(|line| line.starts_with(&old_id) && line.ends_with("connected"))
+        });
+        cluster.wait_for_reply(node, &["CLUSTER", "INFO"], |info| info.contains("state:ok"));
+    }
+    let _lease = lock(&client(&cluster).await, &name, LONG_TTL).acquire().await.unwrap();
+    assert_eq!(lister.list().await.unwrap().len(), 1);
+    doctor.guarantees().await.unwrap();
 }
 
 /// Begins to move a slot, and moves its keys.

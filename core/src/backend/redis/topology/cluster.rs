@@ -14,7 +14,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures_util::StreamExt;
 use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
 use redis::{Cmd, ConnectionAddr, Pipeline, Value};
 use tokio::sync::watch;
 
@@ -30,6 +32,8 @@ use crate::runtime::task::spawn;
 
 /// The reply timeout for requests that can be retried on another cluster node.
 pub(crate) const NODE_REPLY_TIMEOUT: Duration = Duration::from_millis(500);
+/// The timeout for one node's layout, which must leave time for a distant node's TLS and login.
+const LAYOUT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The minimum interval between layout refreshes. The interval doubles after each failed refresh.
 const MIN_REFRESH_INTERVAL: Duration = Duration::from_millis(100);
 /// The range from which the initial `next_index` is drawn. It is a `Duration` only because
@@ -274,6 +278,14 @@ impl Cluster {
         Err(RequestError::NoNodeForSlot)
     }
 
+    /// Refreshes the layout, unless a refresh has just ended. After an error or the `timeout`, the
+    /// known layout stays in use.
+    pub(crate) async fn try_refresh_layout(self: &Arc<Self>, timeout: Duration) {
+        if self.table().next_refresh_at <= Instant::now() {
+            let _ = with_timeout(timeout, self.refresh_layout()).await;
+        }
+    }
+
     /// Waits until a layout is known.
     async fn ensure_layout(self: &Arc<Self>) -> Result<(), RequestError> {
         if self.table().layout.nodes().is_empty() { self.refresh_layout().await } else { Ok(()) }
@@ -353,7 +365,7 @@ impl Cluster {
         result.send_replace(Some(outcome));
     }
 
-    /// Asks the nodes for the slot layout, one at a time, until one replies. Each refresh starts at
+    /// Asks the nodes for the slot layout, in turn, until one replies. Each refresh starts at
     /// a different node, so that a partitioned node can't keep supplying a stale layout.
     async fn fetch_layout(&self) -> Result<SlotLayout, RequestError> {
         let mut nodes = self.table().layout.nodes().to_vec();
@@ -362,10 +374,19 @@ impl Cluster {
         );
         let next_index = self.next_index.fetch_add(1, Ordering::Relaxed) % nodes.len();
         nodes.rotate_left(next_index);
-        let limit = NODE_REPLY_TIMEOUT.min(self.connector.timeout() / 2);
+        let limit = LAYOUT_TIMEOUT.min(self.connector.timeout() / 2);
         let (mut last_error, mut has_timed_out) = (RequestError::NoNodeForSlot, false);
-        for node in nodes {
-            match with_timeout(limit, self.fetch_layout_from(&node)).await {
+        let (mut nodes, mut pending) = (nodes.iter(), FuturesUnordered::new());
+        loop {
+            if let Some(node) = nodes.next() {
+                pending.push(with_timeout(limit, self.fetch_layout_from(node)));
+            }
+            // A slow node may be frozen or only distant, so ask the next one, and await both.
+            let Some(finished) = with_timeout(NODE_REPLY_TIMEOUT, pending.next()).await else {
+                continue;
+            };
+            let Some(reply) = finished else { break };
+            match reply {
                 Some(Ok(layout)) => return Ok(layout),
                 Some(Err(error)) => last_error = error,
                 None => has_timed_out = true,
