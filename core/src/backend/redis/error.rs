@@ -18,6 +18,8 @@ pub(crate) enum RequestError {
     Redis(RedisError),
     /// The server closed a plaintext connection during the handshake, so it may expect TLS.
     ClosedByServer(RedisError),
+    /// The server rejected the database number.
+    Database(RedisError),
     /// The client or the server rejected the other's TLS certificate.
     Certificate(Arc<str>),
     /// The TLS handshake failed for a reason other than a rejected certificate.
@@ -63,9 +65,9 @@ impl RequestError {
     /// Returns a description. It may quote the server, so show it only after [`Passwords::hide`].
     pub(crate) fn text(&self) -> String {
         match self {
-            RequestError::Redis(error) | RequestError::ClosedByServer(error) => {
-                describe_error(error)
-            }
+            RequestError::Redis(error)
+            | RequestError::ClosedByServer(error)
+            | RequestError::Database(error) => describe_error(error),
             RequestError::Certificate(text)
             | RequestError::TlsHandshake(text)
             | RequestError::Sentinel { text, .. } => text.to_string(),
@@ -101,6 +103,26 @@ impl RequestError {
             return RequestError::Sentinel { is_auth_failure, text: text.into() };
         }
         self
+    }
+
+    /// Treats an error reply to AUTH as a wrong login, unless the server rejects every client.
+    pub(crate) fn for_auth(self) -> Self {
+        let RequestError::Redis(error) = &self else { return self };
+        if matches!(error.code(), None | Some("BUSY" | "LOADING")) || self.is_connection_rejected()
+        {
+            return self;
+        }
+        RedisError::from((RedisKind::AuthenticationFailed, "wrong user name or password")).into()
+    }
+
+    /// Treats a generic error reply to SELECT as a wrong database number.
+    pub(crate) fn for_select(self) -> Self {
+        match self {
+            RequestError::Redis(error) if error_code(&error) == "ERR" => {
+                RequestError::Database(error)
+            }
+            other => other,
+        }
     }
 
     /// Returns true if the server rejected the request because it is a replica.
@@ -227,6 +249,10 @@ impl ServerName {
                     text()
                 ))
                 .with_source(text()),
+            RequestError::Database(_) => Error::invalid(format!(
+                "{self} rejected the database number of the URL ({})",
+                text()
+            )),
             RequestError::Certificate(text) => Error::new(
                 ErrorKind::AuthFailed,
                 format!("the TLS handshake with {self} failed: {text}"),
@@ -305,13 +331,15 @@ impl ServerName {
                 "sent a reply that isn't in the Redis protocol; if it expects TLS, use the rediss \
                  scheme",
             ),
-            _ if error.to_string().contains("switch database") => {
-                Error::invalid(format!("{self} rejected the database number of the URL ({text})"))
-            }
             _ if server_text.contains("max number of clients") => {
                 self.unavailable("has reached its connection limit (maxclients)")
             }
-            _ => self.unavailable(&format!("replied with an error: {text}")).mark_permanent(),
+            // A script may have stopped between two writes, and a retry could then repeat a token.
+            _ if is_from_script(&server_text) => {
+                self.unavailable(&format!("replied with an error: {text}")).mark_permanent()
+            }
+            // A proxy reports an outage in its own words, and the request may have taken effect.
+            _ => self.unavailable(&format!("replied with an error: {text}")),
         }
     }
 
@@ -355,6 +383,11 @@ pub(crate) fn mentions_missing_command(text: &str) -> bool {
         .any(|pattern| text.contains(pattern))
 }
 
+/// Returns true if the text has the word "script", which Redis adds to each error of a script.
+fn is_from_script(text: &str) -> bool {
+    text.split(|c: char| !c.is_ascii_alphabetic()).any(|word| word.eq_ignore_ascii_case("script"))
+}
+
 /// Returns the error code, such as `OOM`. Before version 7, Redis wraps script errors in a generic
 /// `ERR`, so this also searches the message.
 fn error_code(error: &RedisError) -> &str {
@@ -368,7 +401,6 @@ fn error_code(error: &RedisError) -> &str {
     if mentions_missing_command(&describe_error(error)) {
         return "UNKNOWN";
     }
-    // The driver drops the code if SELECT is the first command that lacks a password.
     if describe_error(error).contains("Authentication required") {
         return "NOAUTH";
     }
@@ -380,7 +412,7 @@ fn error_code(error: &RedisError) -> &str {
     if mentions_missing_permission(text) {
         return "NOPERM";
     }
-    if !text.contains("script") {
+    if !is_from_script(text) {
         return code;
     }
     ["WRONGTYPE", "READONLY", "OOM", "MISCONF", "NOREPLICAS", "LOADING", "MASTERDOWN"]

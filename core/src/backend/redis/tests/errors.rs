@@ -1,6 +1,8 @@
 //! Tests of a server that rejects writes. The error must come at the acquire, and never first at
 //! the release.
 
+use fencelock_testkit::redis::CommandProxy;
+
 use super::*;
 use crate::ErrorKind;
 use crate::protocol::messages::{ReleaseReply, RenewReply, Renewal};
@@ -183,4 +185,47 @@ async fn g4_a_demoted_primary_is_an_outage_for_renewals_and_for_a_first_acquire(
     let renewal = crate::protocol::messages::Renewal::new(holder, token);
     let error = fixture.redis.renew(vec![renewal]).await.unwrap().remove(0).unwrap_err();
     assert!(error.is_transient(), "{error}");
+}
+
+#[tokio::test]
+#[ignore = "needs a server: make test-core"]
+async fn g4_a_server_at_its_connection_limit_is_an_outage_whatever_the_url() {
+    let mut fixture = Fixture::new().await;
+    let () = fixture.command(&["CONFIG", "SET", "maxclients", "1"]);
+    for (login, rest) in [("", "0"), ("", "1"), (":pw@", "0"), ("u:pw@", "1?protocol=3")] {
+        let error =
+            connect_error(&format!("redis://{login}{}/{rest}", fixture.server.host())).await;
+        assert!(error.is_transient(), "{login} {rest}: {error}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs a server: make test-core"]
+async fn g4_only_a_passing_refusal_is_retried() {
+    use ErrorKind::{AuthFailed, InvalidArgument, Unavailable};
+    let server = RedisServer::start();
+    for (command, reply, permanent_kind) in [
+        ("AUTH", "BUSY Redis is busy running a script.", None),
+        ("AUTH", "LOADING Redis is loading the dataset in memory", None),
+        ("AUTH", "ERR invalid password", Some(AuthFailed)),
+        ("SELECT", "BUSY Redis is busy running a script.", None),
+        ("SELECT", "LOADING Redis is loading the dataset in memory", None),
+        ("SELECT", "ERR DB index is out of range", Some(InvalidArgument)),
+        ("SELECT", "NOAUTH Authentication required.", Some(AuthFailed)),
+        ("EVALSHA", "ERR Connection timed out", None),
+        ("EVALSHA", "ERR Bad file descriptor", None),
+        ("EVALSHA", "no upstream host", None),
+        // A script may have stopped between two writes, and a retry could then repeat a token.
+        ("EVALSHA", "ERR Error running script: Out of memory", Some(Unavailable)),
+        ("EVALSHA", "ERR user_script:1: failed", Some(Unavailable)),
+    ] {
+        let proxy = CommandProxy::to(server.port(), move |words| {
+            Some(if words[0] == command { CommandProxy::rejection(reply) } else { words })
+        });
+        let url = proxy.url() + if command == "AUTH" { "?password=pw" } else { "1" };
+        let redis =
+            Redis::new(&target(&url), &settings(PREFIX), Arc::<Registry>::default()).unwrap();
+        let error = redis.acquire(&waiter("n", TTL), AcquireMode::Try).await.unwrap_err();
+        assert_eq!((!error.is_transient()).then(|| error.kind()), permanent_kind, "{error}");
+    }
 }

@@ -6,7 +6,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use redis::aio::MultiplexedConnection;
-use redis::{AsyncConnectionConfig, Cmd, ConnectionAddr, Pipeline, RedisError, RedisResult, Value};
+use redis::{
+    AsyncConnectionConfig, Cmd, ConnectionAddr, Pipeline, RedisConnectionInfo, RedisError,
+    RedisResult, Value,
+};
 
 use super::connector::Connector;
 use super::replication::SharedWait;
@@ -97,7 +100,7 @@ impl Connection {
         endpoint: &Endpoint,
         connector: &Connector,
     ) -> Result<Arc<Self>, RequestError> {
-        let stream = connector.open(&address).await?;
+        let mut stream = connector.open(&address).await?;
         let (shared_socket, state) = (stream.shared_socket(), stream.state());
         let plain = stream.is_plain_tcp();
         // Disable the driver's timeouts, because the backend's callers apply their own.
@@ -110,10 +113,24 @@ impl Connection {
             None if plain && error.is_connection_dropped() => RequestError::ClosedByServer(error),
             None => RequestError::Redis(error),
         };
-        let (requests, io_future) =
-            MultiplexedConnection::new_with_config(&connector.settings(), stream, config)
-                .await
-                .map_err(explain)?;
+        // The driver would hide the server's replies to AUTH and SELECT, so that a full or busy
+        // server looked like a wrong URL. It only sends HELLO, whose reply it keeps.
+        let settings = connector.settings();
+        let database = settings.db();
+        let settings = if settings.protocol().supports_resp3() {
+            settings.set_db(0)
+        } else {
+            stream.log_in(&settings).await.map_err(|error| explain(error).for_auth())?;
+            RedisConnectionInfo::default()
+        };
+        // Some proxies close the connection when they get CLIENT SETINFO.
+        let (requests, io_future) = MultiplexedConnection::new_with_config(
+            &settings.set_skip_set_lib_name(),
+            stream,
+            config,
+        )
+        .await
+        .map_err(explain)?;
         let io_future = {
             // The guard also marks the connection as broken if the future panics.
             let guard = BreakOnDrop(state.clone());
@@ -140,11 +157,16 @@ impl Connection {
             shared_wait: SharedWait::default(),
         });
         // Any reply shows that the server speaks the protocol and accepts the client's certificate.
-        let reply = connection.send(&redis::cmd("PING")).await.map_err(explain)?;
-        if let Err(error) = reply.extract_error().map_err(RequestError::from)
-            && error.is_connection_rejected()
-        {
-            return Err(error);
+        let first = if database == 0 {
+            redis::cmd("PING")
+        } else {
+            redis::cmd("SELECT").arg(database).clone()
+        };
+        let reply = connection.send(&first).await.map_err(explain)?;
+        match reply.extract_error().map_err(RequestError::from) {
+            Err(error) if error.is_connection_rejected() => return Err(error),
+            Err(error) if database != 0 => return Err(error.for_select()),
+            _ => {}
         }
         if matches!(endpoint, Endpoint::Primary(_)) {
             connection

@@ -48,10 +48,9 @@ impl Connector {
         Connector { timeout: timeout.min(self.timeout), ..self.clone() }
     }
 
-    /// Returns the driver's settings for a new connection, with the current password.
+    /// Returns the settings for a new connection, with the current password.
     pub(crate) fn settings(&self) -> RedisConnectionInfo {
-        // Some proxies close the connection when they get CLIENT SETINFO.
-        let settings = RedisConnectionInfo::clone(&self.settings).set_skip_set_lib_name();
+        let settings = RedisConnectionInfo::clone(&self.settings);
         match self.passwords.read_file().filter(|_| self.uses_password_file) {
             Some(password) => settings.set_password(password),
             None => settings,

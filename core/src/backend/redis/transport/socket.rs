@@ -7,8 +7,8 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use redis::ConnectionAddr;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use redis::{Cmd, ConnectionAddr, RedisConnectionInfo, RedisResult, cmd, parse_redis_value_async};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 
 use super::reply_limits::ReplyLimits;
 use super::system::{self, SharedSocket};
@@ -65,6 +65,24 @@ impl Socket {
         let is_plain_tcp = matches!(address, ConnectionAddr::Tcp(..)) && tls.is_none();
         let limits = ReplyLimits::default();
         Ok(Socket { stream, shared_socket, is_plain_tcp, limits, state: Arc::default() })
+    }
+
+    /// Sends AUTH if there is a password. No other request may be in flight.
+    pub(crate) async fn log_in(&mut self, settings: &RedisConnectionInfo) -> RedisResult<()> {
+        let Some(password) = settings.password() else { return Ok(()) };
+        match self.request(cmd("AUTH").arg(settings.username()).arg(password)).await {
+            // Redis 5 has no users.
+            Err(error) if error.to_string().contains("wrong number of arguments") => {
+                self.request(cmd("AUTH").arg(password)).await
+            }
+            reply => reply,
+        }
+    }
+
+    async fn request(&mut self, command: &Cmd) -> RedisResult<()> {
+        self.write_all(&command.get_packed_command()).await?;
+        self.flush().await?;
+        parse_redis_value_async(&mut Default::default(), self).await?.extract_error().map(drop)
     }
 
     pub(crate) fn is_plain_tcp(&self) -> bool {

@@ -7,9 +7,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::future::join;
 use futures_util::stream::{BoxStream, unfold};
-use redis::{
-    Cmd, ConnectionAddr, Msg, RedisConnectionInfo, RedisResult, Value, cmd, parse_redis_value_async,
-};
+use redis::{ConnectionAddr, Msg, RedisResult, Value, cmd, parse_redis_value_async};
 use tokio::io::{AsyncWriteExt, WriteHalf};
 use tokio::sync::Notify;
 
@@ -221,8 +219,9 @@ impl SubscriptionInner {
 
     async fn subscribe(&self) -> Result<(Subscriber, ConnectionAddr), RequestError> {
         let address = self.endpoint.address().await?;
-        let mut connection = Subscriber::new(self.connector.open(&address).await?);
-        connection.log_in(&self.connector.settings()).await?;
+        let mut socket = self.connector.open(&address).await?;
+        socket.log_in(&self.connector.settings()).await?;
+        let mut connection = Subscriber::new(socket);
         connection.subscribe(&self.channel).await?;
         Ok((connection, address))
     }
@@ -280,24 +279,9 @@ impl Subscriber {
         Subscriber { requests, values: values.boxed() }
     }
 
-    async fn log_in(&mut self, settings: &RedisConnectionInfo) -> RedisResult<()> {
-        let Some(password) = settings.password() else { return Ok(()) };
-        match self.request(cmd("AUTH").arg(settings.username()).arg(password)).await {
-            // Redis 5 has no users.
-            Err(error) if error.to_string().contains("wrong number of arguments") => {
-                self.request(cmd("AUTH").arg(password)).await.map(drop)
-            }
-            reply => reply.map(drop),
-        }
-    }
-
+    /// Sends SUBSCRIBE, and returns the next value, which is its reply or a message.
     async fn subscribe(&mut self, channel: &str) -> RedisResult<Value> {
-        self.request(cmd("SUBSCRIBE").arg(channel)).await
-    }
-
-    /// Sends a command, and returns the next value, which is its reply or a message.
-    async fn request(&mut self, command: &Cmd) -> RedisResult<Value> {
-        self.requests.write_all(&command.get_packed_command()).await?;
+        self.requests.write_all(&cmd("SUBSCRIBE").arg(channel).get_packed_command()).await?;
         self.requests.flush().await?;
         self.receive().await
     }
