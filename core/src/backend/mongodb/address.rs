@@ -350,6 +350,20 @@ mod tests {
     }
 
     #[test]
+    fn g10_the_error_for_an_unknown_option_has_neither_its_name_nor_an_offset() {
+        let settings = ClientOptions::new().into_settings(BackendKind::MongoDb).unwrap();
+        for (query, expected) in [
+            ("socketTimeoutMS=1&replicaSett=rs0", "replicaset"),
+            ("tlsCertificateKeyFilePassword=Zq&hunter2=b", "Unsupported option"),
+        ] {
+            let (url, _) = BackendUrl::parse(&format!("mongodb://h/?{query}")).unwrap();
+            let text = parse_url(&url, &settings).unwrap_err().to_string();
+            assert!(text.contains(expected), "{text}");
+            assert!(!text.contains("offset") && !text.contains("hunter2"), "{text}");
+        }
+    }
+
+    #[test]
     fn g10_each_form_of_a_host_is_accepted() {
         let settings = ClientOptions::new().into_settings(BackendKind::MongoDb).unwrap();
         let socket = cfg!(unix).then_some("%2Fhome%2Fme%40corp%2Fmongodb.sock");

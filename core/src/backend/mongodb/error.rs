@@ -173,8 +173,11 @@ impl Deployment {
             }
             // The command or its write concern timed out.
             50 | 64 | 202 | 262 => self.unavailable(&format!("didn't reply in time ({text})")),
-            // The server is overloaded, was interrupted, or can't reach the other members.
-            6 | 7 | 89 | 9001 | 133 | 134 | 175 | 211 | 46 | 112 | 11_601 | 24 | 290 | 462 => {
+            // TemporarilyUnavailable, AdmissionQueueOverflow, RateLimitExceeded,
+            // IngressRequestRateLimitExceeded and InterruptedDueToOverload.
+            365 | 433 | 449 | 462 | 473 => self.unavailable(&format!("is overloaded ({text})")),
+            // The server is busy, was interrupted, or can't reach the other members.
+            6 | 7 | 89 | 9001 | 133 | 134 | 175 | 211 | 46 | 112 | 11_601 | 24 | 290 => {
                 self.unavailable(&format!("is busy or shutting down ({text})"))
             }
             11_000 => self.unavailable("had too many concurrent requests to create this lock"),
@@ -210,7 +213,7 @@ impl Deployment {
             DriverKind::InvalidArgument { message, .. } => Error::invalid(format!(
                 "fencelock can't use this MongoDB URL: {}; expected \
                  mongodb://user:password@host:27017,…/?replicaSet=NAME",
-                self.quote(message)
+                self.quote(&without_offset(message))
             )),
             _ => self.translate_driver_error(error),
         }
@@ -285,6 +288,26 @@ fn without_driver_state(text: &str) -> String {
     servers.join("; ")
 }
 
+/// Removes the driver's offset of an option, because the driver only sees a part of the user's URL.
+fn without_offset(text: &str) -> String {
+    let Some((start, rest)) = text.split_once(" at offset ") else { return text.to_owned() };
+    format!("{start}{}", rest.trim_start_matches(|c: char| c.is_ascii_digit()))
+}
+
 fn is_certificate_error(text: &str) -> bool {
     text.contains("ertificate") || text.contains("UnknownIssuer") || text.contains("UnknownCA")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn g4_an_overload_is_retried_but_an_unknown_code_is_not() {
+        let deployment = Deployment { name: "MongoDB".into(), passwords: Passwords::default() };
+        let is_retried = |code| deployment.translate_error_code(code, "").is_transient();
+        assert_eq!([365, 433, 449, 462, 473].map(is_retried), [true; 5]);
+        // After these conflicts with an existing index, each acquire would send `createIndexes`.
+        assert_eq!([85, 86].map(is_retried), [false; 2]);
+    }
 }
