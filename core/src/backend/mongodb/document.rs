@@ -16,7 +16,7 @@
 //! | `z` | when an update last changed the document |
 //! | `purge` | when the server may delete the document |
 
-use mongodb::bson::{Bson, Document, RawDocumentBuf, rawdoc};
+use mongodb::bson::{Bson, Document, RawDocumentBuf, doc, rawdoc};
 
 use super::pipeline;
 use super::waiters::Position;
@@ -46,21 +46,18 @@ pub(super) struct ReleaseOutcome {
 
 /// Returns the projection for an acquire attempt. It omits other owners' leases and queue entries.
 pub(super) fn projection_for_acquire(owner: OwnerId, client: ClientId) -> RawDocumentBuf {
-    let clients = rawdoc! { "$map": { "input": queue_entries(), "in": "$$this.v.c" } };
-    let ahead = rawdoc! { "$indexOfArray": [clients, client.to_string()] };
-    let mut fields = rawdoc! { "v": 1, "t": 1, "u": 1, "d": 1, "z": 1, "n": 1, "ahead": ahead };
-    for entries in ["h", "q"] {
-        let own = format!("{entries}.{}", pipeline::owner_key(owner));
-        if let Ok(path) = mongodb::bson::raw::CString::try_from(own) {
-            fields.append(path, 1);
-        }
-    }
-    fields
+    let clients = doc! { "$map": { "input": queue_entries(), "in": "$$this.v.c" } };
+    let key = pipeline::owner_key(owner);
+    pipeline::to_raw_document(&doc! {
+        "v": 1, "t": 1, "u": 1, "d": 1, "z": 1, "n": 1,
+        "ahead": { "$indexOfArray": [clients, client.to_string()] },
+        format!("h.{key}"): 1, format!("q.{key}"): 1,
+    })
 }
 
 /// Returns an expression for the queue as an array. In a foreign document, `q` can have any type.
-pub(super) fn queue_entries() -> RawDocumentBuf {
-    rawdoc! { "$cond": [{ "$eq": [{ "$type": "$q" }, "object"] }, { "$objectToArray": "$q" }, []] }
+pub(super) fn queue_entries() -> Document {
+    doc! { "$cond": [{ "$eq": [{ "$type": "$q" }, "object"] }, { "$objectToArray": "$q" }, []] }
 }
 
 /// Parses the client's position at the time `z`.

@@ -7,7 +7,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use mongodb::bson::{Bson, Document, RawArrayBuf, cstr, doc, rawdoc};
+use mongodb::bson::{Bson, Document, RawArrayBuf, doc, rawdoc};
 
 use super::document::SCHEMA_VERSION;
 use super::error::RequestError;
@@ -136,8 +136,8 @@ impl MongoDbInner {
         let pipeline = release_pipeline();
         let statements = leases.iter().map(|&(waiter, token)| {
             let mut filter = lease_filter(waiter, token);
-            filter.append(cstr!("q"), rawdoc! {});
-            rawdoc! { "q": filter, "u": pipeline.clone() }
+            filter.insert("q", doc! {});
+            rawdoc! { "q": to_raw_document(&filter), "u": pipeline.clone() }
         });
         Ok(self.store.update_batch(statements.collect(), timeout).await? == leases.len())
     }

@@ -14,6 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use super::document;
 use super::error::RequestError;
+use super::pipeline::to_raw_document;
 use super::store::Store;
 use super::waiters::{LockSnapshot, Position, READ_INTERVAL, Read, WaiterTable};
 use crate::backend::{EventSink, reply_within};
@@ -131,7 +132,7 @@ impl LockMonitor {
             "aggregate": self.store.collection.as_str(),
             "pipeline": [
                 { "$match": { "_id": { "$in": ids } } },
-                { "$project": { "u": 1, "d": 1, "q": document::queue_entries() } },
+                { "$project": { "u": 1, "d": 1, "q": to_raw_document(&document::queue_entries()) } },
                 { "$project": {
                     "u": 1,
                     "d": 1,

@@ -13,9 +13,7 @@
 
 use std::time::Duration;
 
-use mongodb::bson::{
-    Bson, DateTime, Document, RawArrayBuf, RawDocumentBuf, bson, cstr, doc, rawdoc,
-};
+use mongodb::bson::{Bson, DateTime, Document, RawArrayBuf, RawDocumentBuf, bson, doc, rawdoc};
 
 use super::cooldown;
 use super::document::SCHEMA_VERSION;
@@ -72,10 +70,10 @@ impl PipelineTemplate {
 
     fn with_parameters(&self, parameters: RawDocumentBuf) -> RawArrayBuf {
         let mut pipeline = RawArrayBuf::new();
-        pipeline.push(&*self.first_stage);
+        pipeline.push(self.first_stage.clone());
         pipeline.push(rawdoc! { "$set": parameters });
         for stage in &self.remaining_stages {
-            pipeline.push(&**stage);
+            pipeline.push(stage.clone());
         }
         pipeline
     }
@@ -545,15 +543,12 @@ fn switch_expression<const N: usize>(branches: [(&str, Bson); N], otherwise: Bso
 }
 
 pub(super) fn single_set_stage_pipeline(set: Document) -> RawArrayBuf {
-    let mut pipeline = RawArrayBuf::new();
-    let mut stage = RawDocumentBuf::new();
-    stage.append(cstr!("$set"), to_raw_document(&set));
-    pipeline.push(stage);
-    pipeline
+    RawArrayBuf::from_iter([rawdoc! { "$set": to_raw_document(&set) }])
 }
 
+/// Encodes a document. Use it for computed keys, whose raw type differs between bson 2 and 3.
 pub(super) fn to_raw_document(document: &Document) -> RawDocumentBuf {
-    // The conversion fails only if a key contains NUL, and this file builds no such key.
+    // The conversion fails only if a key contains NUL, and fencelock builds no such key.
     RawDocumentBuf::try_from(document).expect("keys without NUL")
 }
 

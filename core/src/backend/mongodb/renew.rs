@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use mongodb::bson::raw::CString;
 use mongodb::bson::{Document, RawArrayBuf, RawDocumentBuf, doc, rawdoc};
 
 use super::MongoDbInner;
@@ -73,7 +72,8 @@ impl MongoDbInner {
 /// Returns the update for one lease. It changes nothing if the lease has ended.
 fn build_renew_statement(lease: &Renewal) -> RawDocumentBuf {
     let Renewal { waiter, token, ttl, .. } = lease;
-    rawdoc! { "q": lease_filter(waiter, *token), "u": renew_pipeline(waiter.owner, *ttl) }
+    let filter = to_raw_document(&lease_filter(waiter, *token));
+    rawdoc! { "q": filter, "u": renew_pipeline(waiter.owner, *ttl) }
 }
 
 /// Returns the pipeline that renews this owner's lease. The caller's filter must check that the
@@ -103,15 +103,12 @@ pub(super) fn extension_pipeline(fields: Document) -> RawArrayBuf {
 }
 
 /// Returns a filter that matches the lock's document only while this lease is unexpired.
-pub(super) fn lease_filter(waiter: &LockRequest, token: Token) -> RawDocumentBuf {
+pub(super) fn lease_filter(waiter: &LockRequest, token: Token) -> Document {
     let lease = format!("h.{}", owner_key(waiter.owner));
-    let mut filter = rawdoc! {
+    doc! {
         "_id": waiter.name.as_str(),
         "v": SCHEMA_VERSION,
         "$expr": { "$gt": [format!("${lease}.u"), "$$NOW"] },
-    };
-    if let Ok(path) = CString::try_from(format!("{lease}.t")) {
-        filter.append(path, token.get() as i64);
+        format!("{lease}.t"): token.get() as i64,
     }
-    filter
 }
