@@ -14,6 +14,8 @@ pub enum Replicas {
     /// Makes each grant and each renewal wait for this many replicas, from 0 to 100.
     ///
     /// While the primary has fewer, no lock can be acquired, and held leases end at their deadline.
+    /// A client's requests wait one after another, so a backlog of acquires can delay a renewal
+    /// until its lease is lost.
     Count(u32),
 }
 

@@ -132,9 +132,10 @@ impl RedisInner {
             ),
             Replicas::Auto => new(
                 Safety::Safe,
-                "A new lock waits for one replica, so a failover to that replica keeps the lock. \
-                 A replica gives no protection while it is disconnected or loading, or in its \
-                 first seconds."
+                "A new lock waits for one replica, so a failover to that replica keeps the lock, \
+                 unless its clock is ahead or the primary first restarts without the lock. A \
+                 replica gives no protection while it is disconnected or loading, or in its first \
+                 seconds."
                     .into(),
             ),
             Replicas::Count(required) if replicas < u64::from(required) => new(
@@ -149,7 +150,8 @@ impl RedisInner {
                 Safety::Safe,
                 format!(
                     "An acquire waits for {required} of {replicas} replicas, so the lock survives \
-                     a failover to one of them."
+                     a failover to one of them, unless that replica's clock is ahead or the \
+                     primary first restarts without the lock."
                 ),
             ),
         }
@@ -232,7 +234,7 @@ fn check_clock_skew(server: u64, local: u64) -> Guarantee {
         Safety::Safe,
         format!(
             "The server's clock is {skew} {direction} this machine's. That doesn't affect locks, \
-             unless the clock jumps forward."
+             unless the clock jumps forward or a replica whose clock is ahead takes over."
         ),
     )
     .with_remedy(SYNCHRONIZE_CLOCKS)
