@@ -1,10 +1,12 @@
 //! Renews many leases in one command.
 
+use std::collections::HashSet;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join;
 use futures_util::{StreamExt, stream};
 use mongodb::bson::{Document, RawArrayBuf, RawDocumentBuf, doc, rawdoc};
 
@@ -41,19 +43,57 @@ impl MongoDbInner {
             }
             let statements: RawArrayBuf = leases.iter().map(build_renew_statement).collect();
             let shortest = leases.iter().map(|lease| lease.waiter.ttl).min().unwrap_or_default();
-            match self.store.update_batch(statements, self.request_timeout_for(shortest)).await {
+            let timeout = self.request_timeout_for(shortest);
+            match self.store.update_batch(statements, timeout).await {
                 Ok(found) if found >= leases.len() => {
                     leases.iter().map(|_| Ok(RenewReply::Renewed(Validity::FullTtl))).collect()
                 }
-                Ok(_) if leases.len() == 1 => vec![Ok(RenewReply::Lost)],
-                Ok(_) => {
-                    self.renew_in_batches(&leases, leases.len().div_ceil(BATCH_SPLIT_FACTOR)).await
-                }
+                Ok(0) => leases.iter().map(|_| Ok(RenewReply::Lost)).collect(),
+                Ok(_) => self.renew_apart(leases, timeout).await,
                 Err(error) => {
                     leases.iter().map(|_| Err(self.store.translate_error(&error))).collect()
                 }
             }
         })
+    }
+
+    /// Splits a batch that has lost leases, and renews its parts.
+    ///
+    /// Each split waits for a majority again, which a lagging secondary can make last for seconds.
+    /// So a read suggests the split, although only the writes decide.
+    async fn renew_apart(
+        self: Arc<Self>,
+        leases: Vec<Renewal>,
+        timeout: Duration,
+    ) -> Vec<Result<RenewReply>> {
+        let holders = self.read_holder_keys(&leases, timeout).await.unwrap_or_default();
+        let is_stored = |lease: &Renewal| holders.contains(&owner_key(lease.waiter.owner));
+        let (stored, missing): (Vec<_>, Vec<_>) = leases.iter().cloned().partition(is_stored);
+        if stored.is_empty() || missing.is_empty() {
+            return self.renew_in_batches(&leases, leases.len().div_ceil(BATCH_SPLIT_FACTOR)).await;
+        }
+        let (stored, missing) = join(self.clone().renew(stored), self.renew(missing)).await;
+        let (mut stored, mut missing) = (stored.into_iter(), missing.into_iter());
+        let result = |lease| if is_stored(lease) { stored.next() } else { missing.next() };
+        leases.iter().filter_map(result).collect()
+    }
+
+    /// Returns the owner keys of all holders of these locks, or `None` if the read fails.
+    async fn read_holder_keys(
+        &self,
+        leases: &[Renewal],
+        timeout: Duration,
+    ) -> Option<HashSet<String>> {
+        let names: RawArrayBuf = leases.iter().map(|lease| lease.waiter.name.as_str()).collect();
+        let command = rawdoc! {
+            "distinct": self.store.collection.as_str(),
+            "key": "h",
+            "query": { "_id": { "$in": names } },
+            "maxTimeMS": to_millis(timeout).max(1),
+        };
+        let reply = self.store.run_command(command).await.ok()?;
+        let holders = reply.get_array("values").ok()?.iter().filter_map(|it| it.as_document());
+        Some(holders.flat_map(Document::keys).cloned().collect())
     }
 
     async fn renew_in_batches(

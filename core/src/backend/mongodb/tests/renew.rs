@@ -87,3 +87,28 @@ async fn g2_each_lease_of_a_batch_gets_its_own_reply_slow() {
         assert_eq!(result, expected, "{n}");
     }
 }
+
+/// Each round waits for a majority, so further rounds would cost the other leases under a lag.
+#[tokio::test]
+#[ignore = "needs a server: make test-core"]
+async fn g2_a_second_round_of_writes_finds_the_broken_leases_of_a_batch() {
+    let fixture = Fixture::standalone().await;
+    let mut leases = Vec::new();
+    for n in 0..20 {
+        let holder = waiter(&format!("n{n}"), 10 * TTL);
+        leases.push(renewal(&holder, expect_granted(fixture.enqueue(&holder).await)));
+    }
+    let mut expected = [RENEWED; 20];
+    for n in [3, 11] {
+        assert!(fixture.mongo.force_release(&leases[n].waiter.name).await.unwrap());
+        expected[n] = RenewReply::Lost;
+    }
+    let updates = async || {
+        let stats = fixture.raw.aggregate([doc! { "$collStats": { "latencyStats": {} } }]).await;
+        let stats = futures_util::StreamExt::next(&mut stats.unwrap()).await.unwrap().unwrap();
+        number(stats.get_document("latencyStats").unwrap().get_document("writes").unwrap(), "ops")
+    };
+    let before = updates().await;
+    assert_eq!(renew(&fixture, leases).await, expected);
+    assert_eq!(updates().await - before, 2 * 20);
+}
