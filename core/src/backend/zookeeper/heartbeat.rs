@@ -13,7 +13,7 @@ use super::connection::ConnectionState;
 use super::deadline::DeadlineTracker;
 use super::error::{Ensemble, RequestError};
 use super::lock_mutex;
-use super::node::LockNode;
+use super::node::{LockNode, RETRY_DELAY};
 use super::session::{NodeStat, Session};
 use crate::backend::EventSink;
 use crate::error::Error;
@@ -274,6 +274,7 @@ impl Heartbeat {
                     self.record_write(sent);
                     return Ok(());
                 }
+                Err((_, RequestError::Busy(_))) => tokio::time::sleep(RETRY_DELAY).await,
                 Err((Some(index), error)) if index < nodes.len() => {
                     self.record_write(sent);
                     let node = nodes.remove(index);

@@ -25,7 +25,7 @@ use crate::runtime::clock::Instant;
 use crate::token::Token;
 
 /// The delay before a request is retried.
-const RETRY_DELAY: Duration = Duration::from_millis(10);
+pub(super) const RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// The state of a waiter's node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -111,11 +111,15 @@ impl LockNode {
     /// other layouts need no request, because their paths contain the owner id.
     pub(super) async fn check_identity(&self, session: &Session) -> Result<(), RequestError> {
         let (Some(path), Some(&czxid)) = (self.path(), self.czxid.get()) else { return Ok(()) };
-        match session.exists(path).await {
-            Ok(Some(stat)) if stat.czxid == czxid => Ok(()),
-            // A session may read each node that it has created.
-            Ok(_) | Err(RequestError::NoAuth) => Err(RequestError::NoNode),
-            Err(error) => Err(error),
+        loop {
+            match session.exists(path).await {
+                Ok(Some(stat)) if stat.czxid == czxid => return Ok(()),
+                // A session may read each node that it has created.
+                Ok(_) | Err(RequestError::NoAuth) => return Err(RequestError::NoNode),
+                // One throttled read must not fail the heartbeat of all leases.
+                Err(RequestError::Busy(_)) => tokio::time::sleep(RETRY_DELAY).await,
+                Err(error) => return Err(error),
+            }
         }
     }
 

@@ -218,3 +218,14 @@ async fn g7_a_throttled_request_leaves_no_node_and_costs_no_place_in_the_queue()
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
+async fn g2_a_throttled_read_does_not_fail_the_check_of_a_plain_node() {
+    let fixture = Fixture::with_layout("plain").await;
+    let (holder, _) = fixture.hold(TTL).await;
+    let node = fixture.zookeeper.inner.nodes()[&holder.owner].clone();
+    throttle_once(&fixture, Op::Exists);
+    assert_eq!(fixture.heartbeat(&holder).check_held_node(&node).await, Ok(()));
+    assert!(node.is_granted());
+}
