@@ -114,8 +114,9 @@ impl LockSpec {
             // A name was lost during the wait for the others, so start over if there is time.
             client.check_usable()?;
             if mode == AcquireMode::Try || deadline.is_some_and(|end| end <= Instant::now()) {
-                let message = "one name was lost before the others were acquired; try again, and raise the ttl if the server is slow";
+                let message = "one of its names was lost before the others were acquired; try again, and raise the ttl if the server is slow";
                 let error = Error::unavailable(message).with_source(all.lost_error());
+                all.roll_back().await;
                 return Err(error.for_lock(&self.names[0]));
             }
         }

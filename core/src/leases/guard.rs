@@ -147,7 +147,8 @@ impl LeaseGuard {
 
     /// Releases the leases acquired so far, after a multi-name acquire has failed.
     pub(super) async fn roll_back(&self) {
-        let _ = self.release_with_timeout(WITHDRAWAL_TIMEOUT).await;
+        join_all(self.leases.iter().map(|held| release(&self.client, held, WITHDRAWAL_TIMEOUT)))
+            .await;
     }
 
     pub(crate) fn lost_error(&self) -> Error {

@@ -279,8 +279,10 @@ impl RegistryState {
                 align_renewal(now.plus((ttl / 3).saturating_sub(used)), ttl).max(now)
             }
             // The delay saves a request if the lease is released quickly.
-            RenewPolicy::Once => now.plus((ttl / 10).min(Duration::from_millis(500))),
-            RenewPolicy::Never => deadline,
+            RenewPolicy::Once if held.can_extend() => {
+                now.plus((ttl / 10).min(Duration::from_millis(500)))
+            }
+            RenewPolicy::Once | RenewPolicy::Never => deadline,
         };
         let next = next.min(deadline);
         let owner = held.waiter.owner;

@@ -407,7 +407,12 @@ impl<'a, 'b> Waiter<'a, 'b> {
         let held = held.in_session(client.settings.backend_kind.uses_sessions());
         let held = Arc::new(held.in_turn(turn_entry, grant.token));
         client.add_lease(&held, RenewPolicy::Never);
-        LeaseGuard::new(held, Arc::clone(client), holder_trace.clone()).unless_closed()
+        let lease = LeaseGuard::new(held, Arc::clone(client), holder_trace.clone());
+        if self.acquire.resumes.is_some() {
+            // The work before the detach has run, so its cooldown stays.
+            client.check_usable()?;
+        }
+        lease.unless_closed()
     }
 
     /// Like [`take_withdrawal`](Self::take_withdrawal), for the end of the whole acquire.
