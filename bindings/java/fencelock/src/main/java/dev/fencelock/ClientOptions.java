@@ -215,7 +215,8 @@ public final class ClientOptions {
      * @return these options with these credentials
      */
     public ClientOptions sentinelAuth(String user, String password) {
-        ClientOptions options = with("sentinel_password", password);
-        return user == null ? options : options.with("sentinel_user", user);
+        Map<String, String> changed = new TreeMap<>(textOptions);
+        changed.compute("sentinel_user", (name, earlier) -> user);
+        return new ClientOptions(connectTimeout, requestTimeout, changed).with("sentinel_password", password);
     }
 }

@@ -134,6 +134,8 @@ class ClientTest {
         ClientOptions set = ClientOptions.defaults().username("x").password("x");
         // This backend rejects all credentials.
         Fencelock.connect("memory:", set.username(null).password(null)).close();
+        ClientOptions withUser = set.sentinelAuth("x", "x");
+        assertFalse(withUser.sentinelAuth(null, "y").textOptions.containsKey("sentinel_user"));
     }
 
     @Test
