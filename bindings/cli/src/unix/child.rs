@@ -10,7 +10,6 @@ use rustix::process::{
 };
 use tokio::time::Instant;
 
-use super::END_REQUESTS;
 use super::guard::Guard;
 use super::signals::ReceivedSignal;
 use super::tree::{Process, ProcessTree, kill_on_parent_death};
@@ -92,15 +91,11 @@ impl Child {
         }
     }
 
-    /// Passes a terminal's signal on if the command has created a process group, as timeout(1)
-    /// does, because the terminal has only signalled fencelock's group.
+    /// Signals the process group that the command has created on a terminal, as timeout(1) does.
+    /// The terminal itself only signals fencelock's group.
     pub(super) fn send_signal_to_new_group(&self, signal: Signal) {
-        if self.status.is_none() {
+        if self.status.is_none() && !self.leads_a_group() {
             let _ = kill_process_group(self.id, signal);
-            // That group runs in the background, so it stops if it reads from the terminal.
-            if self.is_stopped && END_REQUESTS.contains(&signal) {
-                let _ = kill_process_group(self.id, Signal::CONT);
-            }
         }
     }
 

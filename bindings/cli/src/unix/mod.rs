@@ -110,6 +110,10 @@ fn forward(
         }
         _ => child.send_signal(signal),
     }
+    if END_REQUESTS.contains(&signal) {
+        // A new group runs in the background, so it has stopped if it has read from the terminal.
+        child.send_signal_to_new_group(Signal::CONT);
+    }
     match signal {
         Signal::TSTP => child.request_stop(),
         Signal::TERM if !is_for_all => child.signalled = Signalled::Command(signal),

@@ -87,12 +87,18 @@ fn ctrl_c_reaches_a_command_with_its_own_group_and_each_worker_once_slow() {
 #[ignore = "slow: make test-cli"]
 fn ctrl_c_ends_a_command_whose_own_group_may_not_read_the_terminal_slow() {
     let fixture = Fixture::file();
-    let script = "setpgrp; $SIG{TTIN} = DEFAULT; print qq($$\\n); <STDIN>";
-    let mut run = on_terminal(&fixture, &format!("exec $fencelock run a perl -e '{script}'"));
-    let command = run.line().parse().unwrap();
-    until(|| state(command) == Some('T'));
-    run.write_input(CTRL_C);
-    assert_eq!(run.wait().code(), 130);
+    let script = "setpgrp; $SIG{TTIN} = DEFAULT; print qq($_\\n) for $$, getppid; <STDIN>";
+    // fencelock treats a Ctrl-C during the command's start like an INT from a process.
+    for is_from_terminal in [true, false] {
+        let mut run = on_terminal(&fixture, &format!("exec $fencelock run a perl -e '{script}'"));
+        let [command, fencelock] = [(); 2].map(|()| run.line().parse().unwrap());
+        until(|| state(command) == Some('T'));
+        match is_from_terminal {
+            true => run.write_input(CTRL_C),
+            false => crate::fixture::signal(fencelock, rustix::process::Signal::INT),
+        }
+        assert_eq!(run.wait().code(), 130);
+    }
 }
 
 #[test]
