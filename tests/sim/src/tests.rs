@@ -124,3 +124,22 @@ fn g13_an_acquire_that_fails_with_closed_starts_no_cooldown() {
         assert_eq!(rival.inspect("a").await.unwrap().state, LockState::Free);
     });
 }
+
+#[test]
+fn g13_a_resume_that_fails_with_closed_after_its_grant_keeps_the_cooldown() {
+    run(async |_, client, rival| {
+        let lock = rival.lock_with("a", LockOptions::new().min_hold(SECOND * 120)).unwrap();
+        let detached = lock.acquire().await.unwrap().detach().await.unwrap();
+        // A first resume loads the script, so that the next is granted before the close.
+        let detached = rival.resume(&detached).await.unwrap().detach().await.unwrap();
+        let mut resume = Box::pin(client.resume(&detached));
+        delay_replies(SECOND / 5);
+        assert!(cancel_after(SECOND / 10, &mut resume).await.is_none());
+        client.close().await;
+        assert_eq!(resume.await.unwrap_err().kind(), ErrorKind::Closed);
+        sleep(SECOND * 60).await;
+        assert!(lock.try_acquire().await.unwrap().is_none());
+        sleep(SECOND * 65).await;
+        assert!(lock.try_acquire().await.unwrap().is_some());
+    });
+}

@@ -272,6 +272,12 @@ fn g2_a_fixed_lease_that_waited_for_further_names_is_renewed_once() {
 }
 
 #[test]
+fn g2_a_fixed_lease_that_lasts_until_max_hold_needs_no_renewal() {
+    let held = lease(1, LockOptions::new().renew(false).max_hold(ms(15_000)));
+    assert_eq!(next(&entries(&held, RenewPolicy::Once)), held.deadline());
+}
+
+#[test]
 fn g2_a_late_grant_does_not_postpone_the_first_renewal() {
     for (now, renewal) in [(1_900, 10_000), (12_000, 12_000)] {
         let mut entries = RegistryState::default();

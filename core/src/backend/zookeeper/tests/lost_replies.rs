@@ -190,8 +190,9 @@ fn throttle_once(fixture: &Fixture, op: Op) {
     let mut next = Some(Frame::Request(op));
     fixture.proxy.edit(move |frame, body| match next.take_if(|next| *next == frame) {
         Some(Frame::Request(_)) => {
-            // The path begins at byte 12, and now names no node.
-            body[13] = b'~';
+            // The path now names no node.
+            let path_start = if op == Op::Multi { 21 } else { 12 };
+            body[path_start + 1] = b'~';
             next = Some(Frame::Reply(op));
         }
         Some(Frame::Reply(_)) => body[12..16].copy_from_slice(&(-127_i32).to_be_bytes()),
@@ -221,11 +222,13 @@ async fn g7_a_throttled_request_leaves_no_node_and_costs_no_place_in_the_queue()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a server: make test-core"]
-async fn g2_a_throttled_read_does_not_fail_the_check_of_a_plain_node() {
+async fn g2_a_throttled_read_or_write_does_not_fail_the_check_of_a_plain_node() {
     let fixture = Fixture::with_layout("plain").await;
     let (holder, _) = fixture.hold(TTL).await;
     let node = fixture.zookeeper.inner.nodes()[&holder.owner].clone();
-    throttle_once(&fixture, Op::Exists);
-    assert_eq!(fixture.heartbeat(&holder).check_held_node(&node).await, Ok(()));
-    assert!(node.is_granted());
+    for op in [Op::Exists, Op::Multi] {
+        throttle_once(&fixture, op);
+        assert_eq!(fixture.heartbeat(&holder).check_held_node(&node).await, Ok(()), "{op:?}");
+        assert!(node.is_granted(), "{op:?}");
+    }
 }
