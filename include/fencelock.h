@@ -545,7 +545,7 @@ void fencelock_lock_options_set_min_hold_ms(fencelock_lock_options *options, int
  * Sets how many leases of the name may exist at the same time. With more than one, the lock is a
  * semaphore.
  *
- * @param limit Default 1, an exclusive lock; allowed up to 1000000.
+ * @param limit Default 1, which is exclusive unless the lock is shared; allowed up to 1000000.
  */
 void fencelock_lock_options_set_limit(fencelock_lock_options *options, uint32_t limit);
 

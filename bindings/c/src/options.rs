@@ -472,7 +472,7 @@ pub extern "C" fn fencelock_lock_options_set_min_hold_ms(
 /// Sets how many leases of the name may exist at the same time. With more than one, the lock is a
 /// semaphore.
 ///
-/// @param limit Default 1, an exclusive lock; allowed up to 1000000.
+/// @param limit Default 1, which is exclusive unless the lock is shared; allowed up to 1000000.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_lock_options_set_limit(
     options: *mut fencelock_lock_options,
