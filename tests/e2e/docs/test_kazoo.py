@@ -96,6 +96,8 @@ def test_an_outage_fails_an_acquire_that_kazoo_completes_later(
     server: Server, instances: Instances
 ) -> None:
     lock, old = instances.new()["lock"], instances.old("other")
+    # As the guide says. Otherwise, ZooKeeper can delete the root while kazoo creates its path.
+    old.client.ensure_path(instances.root)
     lock.acquire().release()
     with ThreadPoolExecutor(1) as thread:
         server[1]("freeze")
