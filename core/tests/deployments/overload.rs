@@ -60,7 +60,9 @@ async fn check_overload(url: &str, proxy: &Proxy, request_timeout: Duration, sha
         // This also loads the scripts, and fills the driver's pool.
         check_that_calls_work().await;
 
-        proxy.inject(Direction::Replies, Fault::Delay(request_timeout / 10));
+        // A pool's new connection and its request must both fit in the retry interval of 2 s.
+        // Otherwise, the errors rightly report a missing reply.
+        proxy.inject(Direction::Replies, Fault::Delay((request_timeout / 10).min(ms(400))));
         let (errors, longest) = burst(locks(CALLS), ms(1_000)).await;
         assert!((1..CALLS).contains(&errors.len()), "{shape:?}: {} errors", errors.len());
         assert!(longest < request_timeout * 2 + ms(1_000), "{shape:?}: {longest:?}");
