@@ -47,8 +47,9 @@ const PROCESSES: &[(&str, &str)] = &[
          from the terminal work as without fencelock: the terminal's signals reach both once. If \
          the command creates its own group, as timeout(1) does, fencelock forwards them. On \
          macOS, expect them to reach the command twice. A signal that a process sends to the whole \
-         group, as with kill %1, reaches the job twice. A job that is stopped for longer than the \
-         ttl loses the lock, and the command gets TERM when it is continued.",
+         group, as with kill %1, reaches the job twice. So can Ctrl-C if sudo is part of a \
+         pipeline, because sudo then signals the whole group. A job that is stopped for longer \
+         than the ttl loses the lock, and the command gets TERM when it is continued.",
     ),
     (
         "Without one (cron, services, containers)",
@@ -73,8 +74,10 @@ const PROCESSES: &[(&str, &str)] = &[
     (
         "Work behind sudo or ssh",
         "can outlive the lock, because fencelock can't signal the processes of another user or \
-         host. It reports the local processes that survive its KILL. Write sudo \
-         --preserve-env=FENCELOCK_URL fencelock run, or run fencelock on the other host.",
+         host. It reports the local processes that survive its KILL. Run fencelock on the other \
+         host, or write sudo /path/to/fencelock run --url, with fl.password_file in the URL. Keep \
+         the password itself out of that URL and out of --preserve-env=NAME, because sudo writes \
+         both the command line and that variable's value to the system log.",
     ),
     (
         "Processes from before the command",
