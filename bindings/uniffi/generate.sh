@@ -16,7 +16,7 @@ library=$(library uniffi)
 kotlin=../java/kotlin/target
 generated=$kotlin/generated-sources/uniffi
 rm -rf $generated
-../../target/uniffi-bindgen/debug/fencelock-uniffi-bindgen kotlin "$built/$library" uniffi.toml $generated
+../../target/uniffi-bindgen/debug/fencelock-uniffi-bindgen "$built/$library" uniffi.toml $generated
 # uniffi's code causes warnings, and the build treats warnings as errors. It also resumes coroutines
 # on native threads, and has no hook to give those a class loader.
 sed -i.before -e 's/^@file:Suppress(.*)/@file:Suppress("warnings")/' \

@@ -1,7 +1,6 @@
-//! Generates the Kotlin or the Swift code for the library. It uses the version of uniffi from the
-//! lock file.
+//! Generates the Kotlin code for the library. It uses the version of uniffi from the lock file.
 //!
-//! usage: fencelock-uniffi-bindgen kotlin|swift LIBRARY SETTINGS FOLDER
+//! usage: fencelock-uniffi-bindgen LIBRARY SETTINGS FOLDER
 
 use std::error::Error;
 
@@ -9,14 +8,11 @@ use uniffi::{GenerateOptions, TargetLanguage, generate};
 
 fn main() -> Result<(), Box<dyn Error>> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [language, library, settings, folder] = arguments.as_slice() else {
-        return Err("usage: fencelock-uniffi-bindgen kotlin|swift LIBRARY SETTINGS FOLDER".into());
+    let [library, settings, folder] = arguments.as_slice() else {
+        return Err("usage: fencelock-uniffi-bindgen LIBRARY SETTINGS FOLDER".into());
     };
     generate(GenerateOptions {
-        languages: vec![match language.as_str() {
-            "kotlin" => TargetLanguage::Kotlin,
-            _ => TargetLanguage::Swift,
-        }],
+        languages: vec![TargetLanguage::Kotlin],
         source: library.into(),
         out_dir: folder.into(),
         config_override: Some(settings.into()),

@@ -10,7 +10,6 @@ use fencelock_shared::model::{Guarantee, LockInfo, Stats, ToModel};
 
 use crate::call::{run, run_detached};
 use crate::error::FencelockError;
-use crate::host::Language;
 use crate::lock::{Lock, LockOptions};
 use crate::pending::{AcquireMode, PendingAcquire, PendingConnect};
 
@@ -29,7 +28,6 @@ pub struct ClientOptions {
 #[derive(uniffi::Object)]
 pub struct Client {
     pub(crate) client: Arc<OpenClient>,
-    pub(crate) language: Language,
 }
 
 /// Prepares to connect to `url`. Without a URL, the environment variable `FENCELOCK_URL` applies.
@@ -37,9 +35,8 @@ pub struct Client {
 pub fn connect(
     url: Option<String>,
     options: ClientOptions,
-    language: Language,
 ) -> std::result::Result<Arc<PendingConnect>, FencelockError> {
-    Ok(PendingConnect::new(url, options.into_core(language)?, language))
+    Ok(PendingConnect::new(url, options.into_core()?))
 }
 
 #[uniffi::export]
@@ -51,12 +48,12 @@ impl Client {
         options: LockOptions,
     ) -> std::result::Result<Arc<Lock>, FencelockError> {
         let lock = self.client.lock(names, options.into_core()?)?;
-        Ok(Arc::new(Lock { lock, language: self.language }))
+        Ok(Arc::new(Lock { lock }))
     }
 
     /// Prepares to take over a detached lease.
     pub fn resume(&self, detached: String) -> Arc<PendingAcquire> {
-        PendingAcquire::new(self.language, AcquireMode::Resume(self.client.clone(), detached))
+        PendingAcquire::new(AcquireMode::Resume(self.client.clone(), detached))
     }
 
     /// Returns the state of one name in the backend.
@@ -94,8 +91,8 @@ impl Client {
 }
 
 impl ClientOptions {
-    fn into_core(self, language: Language) -> Result<fencelock::ClientOptions> {
-        let mut options = fencelock::ClientOptions::new().language(language.name());
+    fn into_core(self) -> Result<fencelock::ClientOptions> {
+        let mut options = fencelock::ClientOptions::new().language("kotlin");
         if let Some(seconds) = self.connect_timeout {
             options = options.connect_timeout(from_seconds(
                 seconds,

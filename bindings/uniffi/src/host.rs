@@ -1,27 +1,8 @@
-//! The host: its language, its log, and the exit of its process.
+//! The host: its log and the exit of its process.
 
 use std::sync::{Once, OnceLock};
 
 use fencelock_shared::{exit, log, panic, runtime};
-
-/// The language of the host. It appears in the default metadata. It also decides what happens to
-/// a lease that the program no longer refers to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, uniffi::Enum)]
-pub enum Language {
-    /// Has a garbage collector, which never releases a lease, because the work may still run.
-    Kotlin,
-    /// Counts references, and releases the lease with its last reference.
-    Swift,
-}
-
-impl Language {
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Language::Kotlin => "kotlin",
-            Language::Swift => "swift",
-        }
-    }
-}
 
 /// The severity of a message.
 #[derive(Clone, Copy, Debug, uniffi::Enum)]

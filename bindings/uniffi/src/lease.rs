@@ -7,21 +7,19 @@ use fencelock_shared::operation::{self, wait_for_loss};
 
 use crate::call::{run, run_detached};
 use crate::error::FencelockError;
-use crate::host::Language;
 
 /// A held lock.
 #[derive(uniffi::Object)]
 pub struct Lease {
     lease: operation::Lease,
-    language: Language,
     /// True once the host no longer needs the lease. Dropping the lease then releases it without a
     /// warning.
     release_on_drop: AtomicBool,
 }
 
 impl Lease {
-    pub(crate) fn new(lease: operation::Lease, language: Language) -> Self {
-        Lease { lease: lease.delivered(), language, release_on_drop: AtomicBool::new(false) }
+    pub(crate) fn new(lease: operation::Lease) -> Self {
+        Lease { lease: lease.delivered(), release_on_drop: AtomicBool::new(false) }
     }
 }
 
@@ -101,10 +99,8 @@ impl Lease {
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        let is_garbage_collected = self.language == Language::Kotlin;
-        let forgotten = is_garbage_collected
-            && self.lease.is_held()
-            && !self.release_on_drop.load(Ordering::Acquire);
+        // The garbage collector must not release a lease, because the work may still run.
+        let forgotten = self.lease.is_held() && !self.release_on_drop.load(Ordering::Acquire);
         if forgotten && self.lease.keep() {
             tracing::warn!(
                 lock = %self.lease.name(),

@@ -17,7 +17,7 @@ mod test_hooks;
 
 pub use client::{Client, ClientOptions, connect};
 pub use error::FencelockError;
-pub use host::{Language, Logger, Severity, prepare, version};
+pub use host::{Logger, Severity, prepare, version};
 pub use lease::Lease;
 pub use lock::{Lock, LockOptions};
 pub use pending::{PendingAcquire, PendingConnect};

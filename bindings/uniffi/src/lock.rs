@@ -10,7 +10,6 @@ use fencelock_shared::duration::{
 use fencelock_shared::operation;
 
 use crate::error::FencelockError;
-use crate::host::Language;
 use crate::pending::{AcquireMode, PendingAcquire};
 
 /// Options of a lock. A missing option has its default.
@@ -74,7 +73,6 @@ fn seconds(seconds: Option<f64>, what: &str, expected: &str) -> Result<Option<Du
 #[derive(uniffi::Object)]
 pub struct Lock {
     pub(crate) lock: operation::Lock,
-    pub(crate) language: Language,
 }
 
 #[uniffi::export]
@@ -91,11 +89,11 @@ impl Lock {
         timeout: Option<f64>,
     ) -> std::result::Result<Arc<PendingAcquire>, FencelockError> {
         let limit = seconds(timeout, "timeout", TIMEOUT_RANGE)?;
-        Ok(PendingAcquire::new(self.language, AcquireMode::Wait(self.lock.clone(), limit)))
+        Ok(PendingAcquire::new(AcquireMode::Wait(self.lock.clone(), limit)))
     }
 
     /// Prepares a single attempt, which never joins the queue.
     pub fn try_acquire(&self) -> Arc<PendingAcquire> {
-        PendingAcquire::new(self.language, AcquireMode::Once(self.lock.clone()))
+        PendingAcquire::new(AcquireMode::Once(self.lock.clone()))
     }
 }

@@ -14,7 +14,6 @@ use fencelock_shared::{CancelToken, OpenClient, operation};
 use crate::call::run;
 use crate::client::Client;
 use crate::error::FencelockError;
-use crate::host::Language;
 use crate::lease::Lease;
 
 /// Holds one result until the host takes it.
@@ -38,7 +37,6 @@ impl<T> ResultSlot<T> {
 /// taken.
 #[derive(uniffi::Object)]
 pub struct PendingAcquire {
-    language: Language,
     mode: AcquireMode,
     cancel: CancelToken,
     lease: ResultSlot<operation::Lease>,
@@ -62,10 +60,10 @@ pub(crate) enum AcquireMode {
 }
 
 impl PendingAcquire {
-    pub(crate) fn new(language: Language, mode: AcquireMode) -> Arc<Self> {
+    pub(crate) fn new(mode: AcquireMode) -> Arc<Self> {
         let (cancel, lease, timeout_info) =
             (CancelToken::default(), ResultSlot::empty(), ResultSlot::empty());
-        Arc::new(PendingAcquire { language, mode, cancel, lease, timeout_info })
+        Arc::new(PendingAcquire { mode, cancel, lease, timeout_info })
     }
 }
 
@@ -96,7 +94,7 @@ impl PendingAcquire {
 
     /// Returns the lease. Later calls return `None`.
     pub fn take_lease(&self) -> Option<Arc<Lease>> {
-        self.lease.take().map(|lease| Arc::new(Lease::new(lease, self.language)))
+        self.lease.take().map(|lease| Arc::new(Lease::new(lease)))
     }
 
     /// Returns the holder and the queue position after a timeout. Later calls return `None`.
@@ -117,17 +115,12 @@ impl PendingAcquire {
 pub struct PendingConnect {
     url: Option<String>,
     options: fencelock::ClientOptions,
-    language: Language,
     client: ResultSlot<Arc<OpenClient>>,
 }
 
 impl PendingConnect {
-    pub(crate) fn new(
-        url: Option<String>,
-        options: fencelock::ClientOptions,
-        language: Language,
-    ) -> Arc<Self> {
-        Arc::new(PendingConnect { url, options, language, client: ResultSlot::empty() })
+    pub(crate) fn new(url: Option<String>, options: fencelock::ClientOptions) -> Arc<Self> {
+        Arc::new(PendingConnect { url, options, client: ResultSlot::empty() })
     }
 }
 
@@ -143,7 +136,6 @@ impl PendingConnect {
 
     /// Returns the client. Later calls return `None`.
     pub fn take_client(&self) -> Option<Arc<Client>> {
-        let language = self.language;
-        self.client.take().map(|client| Arc::new(Client { client, language }))
+        self.client.take().map(|client| Arc::new(Client { client }))
     }
 }

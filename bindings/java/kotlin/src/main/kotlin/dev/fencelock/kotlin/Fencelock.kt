@@ -2,7 +2,6 @@ package dev.fencelock.kotlin
 
 import dev.fencelock.kotlin.ffi.Client
 import dev.fencelock.kotlin.ffi.ClientOptions
-import dev.fencelock.kotlin.ffi.Language
 import dev.fencelock.kotlin.ffi.LockOptions
 import kotlin.time.Duration
 import kotlinx.coroutines.NonCancellable
@@ -267,7 +266,7 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
             val options = ClientOptions(connectTimeout?.seconds(), requestTimeout?.seconds(), texts)
             val checkedUrl = url?.requireUtf8("the URL")
             return translateErrors {
-                dev.fencelock.kotlin.ffi.connect(checkedUrl, options, Language.KOTLIN).use {
+                dev.fencelock.kotlin.ffi.connect(checkedUrl, options).use {
                     it.connected()
                     Fencelock(checkNotNull(it.takeClient()))
                 }
