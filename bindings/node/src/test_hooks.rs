@@ -11,13 +11,13 @@ use crate::value::CallResult;
 
 /// Returns the codes of all error kinds, so that a test can compare them with the classes.
 #[napi]
-pub(crate) fn error_codes() -> Vec<&'static str> {
+pub(crate) fn error_codes_for_test() -> Vec<&'static str> {
     ErrorKind::ALL.iter().map(|kind| kind.code()).collect()
 }
 
 /// Returns the statement that creates the fence table.
 #[napi(catch_unwind)]
-pub(crate) fn fence_table(dialect: String) -> Result<&'static str, NativeError> {
+pub(crate) fn fence_table_for_test(dialect: String) -> Result<&'static str, NativeError> {
     dialect.parse().map(Dialect::create_table).map_err(|e| to_native_error(&e))
 }
 

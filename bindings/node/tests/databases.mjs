@@ -45,7 +45,7 @@ export async function rows(connection, sql) {
 export async function sqlDatabase(server) {
   const url = new URL(serverUrl(server))
   const dialect = url.protocol.slice(0, -1)
-  const fenceTable = testHooks().fenceTable(dialect)
+  const fenceTable = testHooks().fenceTableForTest(dialect)
   const name = databaseName()
   const admin = openPool(url.href)
   await admin.query(`CREATE DATABASE ${name}`)

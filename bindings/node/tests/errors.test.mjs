@@ -12,7 +12,7 @@ const { byCode, fromNative } = require('../lib/errors.js')
 const { FencelockError } = fencelock
 
 test('every kind of error has its class', () => {
-  const codes = testHooks().errorCodes()
+  const codes = testHooks().errorCodesForTest()
   assert.ok(codes.length >= 11)
   assert.equal(new Set(codes).size, codes.length)
   assert.deepEqual([...byCode.keys()].sort(), codes.sort())

@@ -38,7 +38,7 @@ async function sqliteDatabase(t) {
   const url = `file:${directory(t)}/shop.db`
   const db = libraries.createClient({ url })
   await db.execute('PRAGMA journal_mode = WAL')
-  await db.batch([testHooks().fenceTable('sqlite'), PRODUCT_TABLE, FIRST_PRODUCT])
+  await db.batch([testHooks().fenceTableForTest('sqlite'), PRODUCT_TABLE, FIRST_PRODUCT])
   return {
     dialect: 'sqlite',
     url,

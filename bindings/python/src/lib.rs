@@ -94,12 +94,6 @@ mod _native {
     fn fence_table(database: &str) -> Result<&'static str, CallError> {
         Ok(database.parse::<Dialect>()?.create_table())
     }
-
-    /// Returns the statement for fencing by hand. MongoDB has none.
-    #[pyfunction]
-    fn fence_sql(database: &str) -> Result<Option<&'static str>, CallError> {
-        Ok(database.parse::<Dialect>()?.fence_sql())
-    }
 }
 
 /// Writes a warning to Python's logging. This runs on the log's own thread, which may wait for the

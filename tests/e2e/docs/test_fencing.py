@@ -71,7 +71,8 @@ def test_sql_several_rows(database: sqlite3.Connection) -> None:
     database.execute(prepare)
 
     assert prepare == fencelock._native.fence_table("sqlite")
-    fence_sql = fencelock._native.fence_sql("sqlite").replace(":name", "'product/123'")
+    # The stubs lack the test hooks.
+    fence_sql = vars(fencelock._native)["fence_sql_for_test"]().replace(":name", "'product/123'")
     assert " ".join(transaction[1].split()) == fence_sql
 
     def write(token: int) -> bool:
