@@ -1,5 +1,6 @@
 """Tests the errors, stats and traces of a lock."""
 
+import asyncio
 import sys
 import threading
 import time
@@ -195,6 +196,7 @@ def test_guarantees_describe_the_deployment() -> None:
     with fencelock.connect("memory:") as client:
         (reach,) = client.guarantees()
         assert (reach.subject, reach.safety, reach.remedy) == ("reach", "safe", None)
+        assert asyncio.run(client.guarantees_async()) == [reach]
 
 
 @pytest.mark.parametrize("module", ["opentelemetry.trace", "gevent", "gevent.monkey"])
