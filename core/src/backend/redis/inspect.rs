@@ -89,7 +89,9 @@ impl RedisInner {
                     .ok_or_else(|| self.server.unexpected_reply_error("an inspection"))?;
                 let info = parsed.to_lock_info(name);
                 let may_be_other_data = info.state == LockState::Foreign && self.prefix.is_empty();
-                if if may_be_other_data { !info.queue.is_empty() } else { info.is_in_use() } {
+                let is_listed =
+                    if may_be_other_data { !info.queue.is_empty() } else { info.is_in_use() };
+                if is_listed {
                     infos.push(info);
                 }
             }
