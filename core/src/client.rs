@@ -244,11 +244,14 @@ impl Client {
     ///
     /// Use it only in emergencies, because a former holder may not notice until its next renewal.
     /// Until then, two holders can believe that they have the lock.
+    ///
+    /// If the lock changes hands during the call, the call can end the new holder's lease. It is
+    /// never retried after an error, so inspect the lock before you call it again.
     pub async fn force_release(&self, name: &str) -> Result<bool> {
         let name = self.handle.settings().check_name(name)?;
         let inner = self.handle.inner()?;
         inner.check_usable()?;
-        // This request is never retried, because it could then end the next holder's lease too.
+        // A failed call may have ended the lease, so a retry could end the next holder's too.
         let request = async { inner.backend.force_release(&name).await };
         let Settings { server, request_timeout, .. } = &inner.settings;
         let reply = inner.call(reply_within(*request_timeout, server, request)).await;

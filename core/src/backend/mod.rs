@@ -3,8 +3,10 @@
 //! Waiting, deadlines, the watchdog, cleanup and validation are implemented once, on top of this
 //! trait.
 //!
-//! A backend turns each call into one request and its reply. It never retries, because only the
-//! caller knows how much time is left.
+//! A call can take several requests, and a backend may repeat a request that had no effect, such as
+//! a conflicting upsert on MongoDB. After a lost reply, it leaves the retry to the caller, because
+//! only the caller knows how much time is left. But ZooKeeper's background tasks and the quorum's
+//! backlog of releases retry by themselves, so that no node or vote stays behind.
 //!
 //! A client's clock never decides who holds a lock.
 
@@ -79,7 +81,7 @@ pub(crate) trait EventSink: Send + Sync {
     fn on_revoked(&self, owner: OwnerId);
 }
 
-/// A store for locks. Each method sends one request, and the caller applies the timeout.
+/// A store for locks. The caller applies the timeout to each call.
 ///
 /// Events that aren't replies go to the [`EventSink`] that the backend was created with.
 pub(crate) trait Backend: Send + Sync + 'static {

@@ -5,9 +5,9 @@
 //! reserves the lock for the next waiter, and wakes that waiter to claim it. `lua/common.lua`
 //! describes the stored data, and `keys.rs` the key names.
 //!
-//! Each call is one request. fencelock retries it only if the server rejected it before the script
-//! wrote anything. That happens if the server lacks the script, has become a replica, or redirects
-//! to another cluster node. `../PROTOCOL.md` explains the steps.
+//! The transport repeats a script call only if the server rejected it before the script wrote
+//! anything. That happens if the server lacks the script, has become a replica, or redirects to
+//! another cluster node. `../PROTOCOL.md` explains the steps.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
