@@ -88,7 +88,7 @@ def test_functions_that_would_run_after_the_release_are_rejected(client: Client,
 
     generators: list[Callable[[], object]] = [numbers, numbers_async]
     for function in generators:
-        with pytest.raises(TypeError, match=f'^lock "{name}": a generator'):
+        with pytest.raises(TypeError, match=f'^lock "{name}": a generator.* the consumer.s loop'):
             client.lock(name)(function)
     with pytest.raises(TypeError, match=f'^lock "{name}": .*decorate the `async def` itself'):
         client.lock(name)(wrapped)()

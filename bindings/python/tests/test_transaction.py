@@ -183,12 +183,12 @@ def test_code_that_would_run_after_the_commit_is_rejected(client: Client, name: 
 
     with sqlite() as db:
         block = client.lock(name).transaction(db)
-        with pytest.raises(TypeError, match="write a block in it"):
+        with pytest.raises(TypeError, match="put `with` around the consumer's loop"):
             block(generator)
         with pytest.raises(TypeError, match="is blocking"):
             asyncio.run(block(coroutine)())
         for function in (coroutine, generator):
-            with pytest.raises(TypeError, match="write a block in it"):
+            with pytest.raises(TypeError, match=r"in a coroutine, .* around the consumer's loop"):
                 block(mock.Mock(side_effect=function))()
 
 

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from ._errors import LockTimeout
-from ._generators import defers_generator, is_generator
+from ._generators import GENERATOR_ADVICE, defers_generator, is_generator
 
 if TYPE_CHECKING:
     from ._lock import Lock
@@ -17,7 +17,7 @@ _log = logging.getLogger("fencelock")
 
 def decorate(source: "Lock", function: Callable[..., Any], *, skips: bool) -> Callable[..., Any]:
     """Wraps the function. With ``skips``, a call returns None if its own acquire times out."""
-    no_generator = f'lock "{source.name}": a generator can\'t be decorated; use `with` inside it'
+    no_generator = f'lock "{source.name}": a generator can\'t be decorated; {GENERATOR_ADVICE}'
     if is_generator(function):
         raise TypeError(no_generator)
     lock_for = source._for_calls_of(function)

@@ -7,6 +7,9 @@ from types import AsyncGeneratorType, GeneratorType
 
 _LAZY = GeneratorType, AsyncGeneratorType, ContextDecorator, AsyncContextDecorator
 
+# A block inside any other generator can keep its lock forever if the consumer stops early or fails.
+GENERATOR_ADVICE = "put `with` around the consumer's loop, or inside a @contextmanager"
+
 
 def is_generator(function: Callable[..., object]) -> bool:
     """Returns True for a ``def`` or ``async def`` with a ``yield``."""

@@ -16,7 +16,7 @@ from .._arguments import internal_init
 from .._caller import current_owner
 from .._errors import InvalidArgument
 from .._exit_guard import carrying_exit, claim_exit
-from .._generators import defers_generator, is_generator
+from .._generators import GENERATOR_ADVICE, defers_generator, is_generator
 from .._wait import LOCK_TIMEOUT, Timeout, UseLockTimeout
 from .block import Block, Options, open_blocks
 from .coroutines import run_blocking
@@ -84,7 +84,7 @@ class Transaction(Generic[Value_co]):
         The arguments of each call fill the fields of a lock's name, such as ``{order_id}``.
         """
         if is_generator(function):
-            raise TypeError(f"{function} would run after the transaction; write a block in it")
+            raise TypeError(f"{function} would run after the transaction; {GENERATOR_ADVICE}")
         source_for = self._source._for_calls_of(function)
 
         def for_call(args: object, kwargs: object) -> Transaction[Value_co]:
@@ -195,6 +195,6 @@ def _check_result(function: Callable[..., object], result: Result) -> Result:
             result.close()
         raise TypeError(
             f"{function} returned a coroutine or generator, which would run after the "
-            "transaction; write a block in it"
+            f"transaction; write a block in a coroutine, and for a generator, {GENERATOR_ADVICE}"
         )
     return result
