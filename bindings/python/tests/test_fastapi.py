@@ -1,19 +1,15 @@
 """FastAPI runs both halves of a `def` dependency on pooled threads, which serve other requests."""
 
 import asyncio
-import socket
 import threading
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import Callable, Iterator
 from typing import Annotated, Any
 
 import httpx
 import pytest
-import uvicorn
 from fastapi import Depends, FastAPI, HTTPException
-from fastapi.responses import StreamingResponse
 
 from fencelock import Client, InvalidArgument, Lease, Lock
-from support import HANG_TIMEOUT
 
 pytestmark = pytest.mark.parametrize("url", ["memory"], indirect=True)
 
@@ -72,36 +68,6 @@ def test_g1_a_request_never_re_enters_the_rlock_of_another(client: Client) -> No
         assert not lease.held
 
     asyncio.run(main())
-
-
-@pytest.mark.slow
-def test_g7_a_disconnect_ends_the_block_of_an_asynchronous_stream(client: Client) -> None:
-    app, lock = FastAPI(), client.lock("a")
-
-    async def rows() -> AsyncIterator[bytes]:
-        async with lock:
-            while True:
-                yield bytes(100_000)
-                await asyncio.sleep(0)
-
-    async def download(port: int) -> None:
-        async with (
-            httpx.AsyncClient(timeout=HANG_TIMEOUT, trust_env=False) as http,
-            http.stream("GET", f"http://127.0.0.1:{port}/") as response,
-        ):
-            await anext(response.aiter_raw())
-
-    async def main(listener: socket.socket) -> None:
-        server = uvicorn.Server(uvicorn.Config(app, log_config=None, ws="none"))
-        serving = asyncio.create_task(server.serve([listener]))
-        await asyncio.gather(*(download(listener.getsockname()[1]) for _ in range(2)))
-        async with client.lock("a", timeout=HANG_TIMEOUT):
-            server.should_exit = True
-        await serving
-
-    app.get("/")(lambda: StreamingResponse(rows()))
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        asyncio.run(main(listener))
 
 
 @pytest.mark.slow

@@ -43,6 +43,7 @@ CLAIMS = [
         Claim(f"core/docs/{page}", ["python", "js"], f"tests/e2e/docs/{test}", heading, heading)
         for page, heading, test in [
             ("frameworks.md", "FastAPI", "test_uvicorn.py"),
+            ("frameworks.md", "A streamed response", "test_uvicorn.py"),
             ("frameworks.md", "Shutdown and background tasks", "test_uvicorn.py"),
             ("frameworks.md", "Django", "test_celery.py"),
             ("jobs.md", "Celery", "test_celery.py"),

@@ -39,13 +39,49 @@ async def delete_old_carts():
         report("cleaned")
 """
 
+# A chat behind a middleware. The garbage collector is off, as on an idle worker, because it would
+# end the block of an abandoned generator.
+CHAT = """
+import gc
+from pathlib import Path
+from sqlalchemy import text
+
+gc.disable()
+
+@app.middleware("http")
+async def log(request, call_next):
+    report("request")
+    return await call_next(request)
+
+async def load_history(chat_id):
+    async with async_engine.connect() as connection:
+        return (await connection.scalar(text("SELECT history FROM chat"))).split()
+
+async def generate(history):
+    yield f"first{len(history)}"
+    if Path("endless").exists():
+        Path("endless").unlink()
+        report("begin")
+        while True:  # without an await, so a disconnect finds the generator at its yield
+            yield "word" * 25_000
+    await work_async()
+    yield f"last{len(history)}"
+
+async def save_history(connection, chat_id, history):
+    await connection.execute(text("UPDATE chat SET history = :new"), {"new": " ".join(history)})
+"""
+
 
 class Server:
-    def __init__(self, service: Service, *options: str, background: bool = False) -> None:
+    def __init__(
+        self, service: Service, *options: str, background: bool = False, chat: bool = False
+    ) -> None:
         code = pages.code(PAGE, "python", "FastAPI")
         if background:
             lifespan = pages.code(PAGE, "python", "Shutdown and background tasks")
             code = code.replace("app = FastAPI()\n", lifespan).replace("sleep(60)", "sleep(0.1)")
+        if chat:
+            code += CHAT + pages.code(PAGE, "python", "A streamed response")
         service.write("page.py", OWN, with_ttl(code, 300))
         with socket.create_server(("127.0.0.1", 0)) as probe:
             self.port = probe.getsockname()[1]
@@ -60,8 +96,11 @@ class Server:
             return probe.connect_ex(("127.0.0.1", self.port)) == 0
 
     def buy(self) -> closing[HTTPConnection]:
+        return self.post("/products/1/orders")
+
+    def post(self, path: str) -> closing[HTTPConnection]:
         browser = HTTPConnection("127.0.0.1", self.port, timeout=programs.LIMIT)
-        browser.request("POST", "/products/1/orders")
+        browser.request("POST", path)
         return closing(browser)
 
     def terminate(self) -> None:
@@ -72,8 +111,18 @@ class Server:
         assert self.process.wait(programs.LIMIT) == -signal.SIGTERM
 
     def orders(self) -> int:
+        return len(self.execute("SELECT * FROM orders"))
+
+    def execute(self, sql: str) -> list[tuple[object, ...]]:
         with closing(sqlite3.connect(self.service.folder / "service.db")) as database:
-            return len(database.execute("SELECT * FROM orders").fetchall())
+            return database.execute(sql).fetchall()
+
+
+@pytest.fixture
+def chat(service: Service) -> Server:
+    server = Server(service, chat=True)
+    server.execute("CREATE TABLE chat AS SELECT '' AS history")
+    return server
 
 
 def test_g13_a_request_keeps_its_lock_and_ends_after_term(service: Service) -> None:
@@ -96,6 +145,33 @@ def test_g7_a_request_ends_and_releases_after_its_client_has_gone(service: Servi
     service.proceed()
     wait_until(lambda: service.state("product/1") == "free")
     assert server.orders() == 1
+
+
+def test_g1_a_stream_keeps_its_lock_until_it_has_saved(service: Service, chat: Server) -> None:
+    with chat.post("/chats/1") as first:
+        service.wait_for("begin")
+        with chat.post("/chats/1") as second:
+            service.wait_for("request", 2)
+            assert service.state("chat/1") == "held"
+            service.proceed()
+            assert first.getresponse().read() == b"first0last0"
+            assert second.getresponse().read() == b"first2last2"
+    assert chat.execute("SELECT history FROM chat") == [("first0 last0 first2 last2",)]
+    wait_until(lambda: service.state("chat/1") == "free")
+
+
+def test_g7_a_disconnect_passes_a_streams_lock_on(service: Service, chat: Server) -> None:
+    (service.folder / "endless").touch()
+    with chat.post("/chats/1") as first:
+        service.wait_for("begin")
+        with chat.post("/chats/1") as second:
+            service.wait_for("request", 2)
+            assert service.state("chat/1") == "held"
+            service.proceed()
+            first.close()
+            assert second.getresponse().read() == b"first0last0"
+    assert chat.execute("SELECT history FROM chat") == [("first0 last0",)]
+    wait_until(lambda: service.state("chat/1") == "free")
 
 
 def test_a_request_that_outlasts_the_graceful_shutdown_stores_nothing(service: Service) -> None:
