@@ -234,7 +234,8 @@ fn check_clock_skew(server: u64, local: u64) -> Guarantee {
         Safety::Safe,
         format!(
             "The server's clock is {skew} {direction} this machine's. That doesn't affect locks, \
-             unless the clock jumps forward or a replica whose clock is ahead takes over."
+             unless the clock jumps forward, or a failover or a cluster's moved slot takes them to \
+             a server whose clock is ahead."
         ),
     )
     .with_remedy(SYNCHRONIZE_CLOCKS)
