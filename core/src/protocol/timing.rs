@@ -45,7 +45,7 @@ pub(crate) enum Validity {
     FullTtl,
     /// Valid until this instant. The margin for clock drift is already subtracted.
     ///
-    /// Backends with sessions use it, because the session decides how long their leases last.
+    /// A backend uses it if a session or a stored expiry decides how long the lease lasts.
     Until(Instant),
 }
 

@@ -139,7 +139,7 @@ impl MongoDbInner {
             filter.insert("q", doc! {});
             rawdoc! { "q": to_raw_document(&filter), "u": pipeline.clone() }
         });
-        Ok(self.store.update_batch(statements.collect(), timeout).await? == leases.len())
+        Ok(self.store.update_batch(statements.collect(), timeout).await?.matched == leases.len())
     }
 }
 

@@ -274,8 +274,7 @@ impl Backend for MongoDb {
 
     fn renew(&self, leases: Vec<Renewal>) -> ReplyFuture<Vec<Result<RenewReply>>> {
         let inner = self.inner.clone();
-        let renewing = inner.renew(leases);
-        Box::pin(async move { Ok(renewing.await) })
+        Box::pin(async move { Ok(inner.renew(&leases).await) })
     }
 
     fn inspect(&self, name: &Name) -> ReplyFuture<LockInfo> {

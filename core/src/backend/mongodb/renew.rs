@@ -1,112 +1,113 @@
-//! Renews many leases in one command.
+//! Renews many leases with one write, and at most one read.
 
-use std::collections::HashSet;
-use std::future::Future;
-use std::pin::Pin;
-use std::sync::Arc;
+use std::collections::HashMap;
 use std::time::Duration;
 
-use futures_util::future::join;
-use futures_util::{StreamExt, stream};
-use mongodb::bson::{Document, RawArrayBuf, RawDocumentBuf, doc, rawdoc};
+use futures_util::future::join_all;
+use mongodb::bson::{Bson, Document, RawArrayBuf, RawDocumentBuf, Timestamp, doc, rawdoc};
 
 use super::MongoDbInner;
 use super::document::SCHEMA_VERSION;
+use super::error::RequestError;
 use super::pipeline::{
     owner_key, purge_date, single_set_stage_pipeline, to_millis, to_raw_document,
 };
 use crate::error::Result;
 use crate::protocol::messages::{LockRequest, RenewReply, Renewal};
 use crate::protocol::owner::OwnerId;
-use crate::protocol::timing::Validity;
+use crate::protocol::timing::{Validity, deadline};
+use crate::runtime::clock::Instant;
 use crate::token::Token;
 
 /// The maximum number of leases in one command.
-pub(super) const MAX_BATCH_SIZE: usize = 500;
-/// The maximum number of renewal batches in flight. The limit leaves connections free for acquires.
-const MAX_CONCURRENT_BATCHES: usize = 16;
-/// The number of smaller batches that a partly failed batch is split into, to find the lost leases.
-const BATCH_SPLIT_FACTOR: usize = 8;
-
-type RenewFuture = Pin<Box<dyn Future<Output = Vec<Result<RenewReply>>> + Send>>;
+const MAX_BATCH_SIZE: usize = 500;
 
 impl MongoDbInner {
     /// Renews the leases, and returns a result for each.
-    ///
-    /// The server reports only how many leases matched, not which ones. If some are missing, the
-    /// batch is split and retried until each lost lease is identified. Renewing a lease twice is
-    /// harmless.
-    pub(super) fn renew(self: Arc<Self>, leases: Vec<Renewal>) -> RenewFuture {
-        Box::pin(async move {
-            if leases.len() > MAX_BATCH_SIZE {
-                return self.renew_in_batches(&leases, MAX_BATCH_SIZE).await;
+    pub(super) async fn renew(&self, leases: &[Renewal]) -> Vec<Result<RenewReply>> {
+        let batches = leases.chunks(MAX_BATCH_SIZE).map(async |batch| -> Vec<_> {
+            match self.renew_batch(batch).await {
+                Ok(replies) => replies.into_iter().map(Ok).collect(),
+                Err(error) => batch.iter().map(|_| Err(error.duplicate())).collect(),
             }
-            let statements: RawArrayBuf = leases.iter().map(build_renew_statement).collect();
-            let shortest = leases.iter().map(|lease| lease.waiter.ttl).min().unwrap_or_default();
-            let timeout = self.request_timeout_for(shortest);
-            match self.store.update_batch(statements, timeout).await {
-                Ok(found) if found >= leases.len() => {
-                    leases.iter().map(|_| Ok(RenewReply::Renewed(Validity::FullTtl))).collect()
-                }
-                Ok(0) => leases.iter().map(|_| Ok(RenewReply::Lost)).collect(),
-                Ok(_) => self.renew_apart(leases, timeout).await,
-                Err(error) => {
-                    leases.iter().map(|_| Err(self.store.translate_error(&error))).collect()
-                }
-            }
-        })
+        });
+        join_all(batches).await.into_iter().flatten().collect()
     }
 
-    /// Splits a batch that has lost leases, and renews its parts.
-    ///
-    /// Each split waits for a majority again, which a lagging secondary can make last for seconds.
-    /// So a read suggests the split, although only the writes decide.
-    async fn renew_apart(
-        self: Arc<Self>,
-        leases: Vec<Renewal>,
-        timeout: Duration,
-    ) -> Vec<Result<RenewReply>> {
-        let holders = self.read_holder_keys(&leases, timeout).await.unwrap_or_default();
-        let is_stored = |lease: &Renewal| holders.contains(&owner_key(lease.waiter.owner));
-        let (stored, missing): (Vec<_>, Vec<_>) = leases.iter().cloned().partition(is_stored);
-        if stored.is_empty() || missing.is_empty() {
-            return self.renew_in_batches(&leases, leases.len().div_ceil(BATCH_SPLIT_FACTOR)).await;
+    async fn renew_batch(&self, leases: &[Renewal]) -> Result<Vec<RenewReply>> {
+        let translate = |error: RequestError| self.store.translate_error(&error);
+        let statements = leases.iter().map(build_renew_statement).collect();
+        let shortest = leases.iter().map(|lease| lease.waiter.ttl).min().unwrap_or_default();
+        let timeout = self.request_timeout_for(shortest);
+        let write = self.store.update_batch(statements, timeout).await.map_err(translate)?;
+        if write.matched == leases.len() {
+            return Ok(vec![RenewReply::Renewed(Validity::FullTtl); leases.len()]);
         }
-        let (stored, missing) = join(self.clone().renew(stored), self.renew(missing)).await;
-        let (mut stored, mut missing) = (stored.into_iter(), missing.into_iter());
-        let result = |lease| if is_stored(lease) { stored.next() } else { missing.next() };
-        leases.iter().filter_map(result).collect()
+        if write.matched == 0 {
+            return Ok(vec![RenewReply::Lost; leases.len()]);
+        }
+        // The server only reports how many leases matched. A second write wouldn't tell which,
+        // because the client's next release could spoil its count again.
+        let (read, sent) = (self.build_read(leases, write.time, timeout), Instant::now());
+        let reply = self.store.run_command(read).await.map_err(translate)?;
+        parse_read(&reply, leases, sent)
+            .ok_or_else(|| self.store.deployment.unavailable("sent an incomplete list of leases"))
     }
 
-    /// Returns the owner keys of all holders of these locks, or `None` if the read fails.
-    async fn read_holder_keys(
+    /// Returns a read of the stored leases, with the server's time in `z`. It includes the write
+    /// at `written_at`, and shows nothing that a failover can undo.
+    fn build_read(
         &self,
         leases: &[Renewal],
+        written_at: Option<Timestamp>,
         timeout: Duration,
-    ) -> Option<HashSet<String>> {
-        let names: RawArrayBuf = leases.iter().map(|lease| lease.waiter.name.as_str()).collect();
-        let command = rawdoc! {
-            "distinct": self.store.collection.as_str(),
-            "key": "h",
-            "query": { "_id": { "$in": names } },
+    ) -> RawDocumentBuf {
+        let names: Vec<_> = leases.iter().map(|lease| lease.waiter.name.as_str()).collect();
+        let mut fields = doc! { "z": "$$NOW" };
+        for lease in leases {
+            fields.insert(format!("h.{}", owner_key(lease.waiter.owner)), 1);
+        }
+        let mut read_concern = doc! { "level": "majority" };
+        if let Some(time) = written_at {
+            read_concern.insert("afterClusterTime", time);
+        }
+        to_raw_document(&doc! {
+            "aggregate": &self.store.collection,
+            "pipeline": [
+                { "$match": { "_id": { "$in": names }, "v": SCHEMA_VERSION } },
+                { "$project": fields },
+            ],
+            "readConcern": read_concern,
+            // A full batch would leave the cursor open.
+            "cursor": { "batchSize": MAX_BATCH_SIZE as i32 + 1 },
             "maxTimeMS": to_millis(timeout).max(1),
-        };
-        let reply = self.store.run_command(command).await.ok()?;
-        let holders = reply.get_array("values").ok()?.iter().filter_map(|it| it.as_document());
-        Some(holders.flat_map(Document::keys).cloned().collect())
+        })
     }
+}
 
-    async fn renew_in_batches(
-        self: Arc<Self>,
-        leases: &[Renewal],
-        size: usize,
-    ) -> Vec<Result<RenewReply>> {
-        let batches: Vec<_> = leases.chunks(size).map(<[Renewal]>::to_vec).collect();
-        let results = stream::iter(batches)
-            .map(|batch| self.clone().renew(batch))
-            .buffered(MAX_CONCURRENT_BATCHES);
-        results.flat_map(stream::iter).collect().await
+/// Returns each lease's state from a read that was sent at `sent`. Returns `None` if the reply may
+/// lack a document, because its leases would look lost.
+fn parse_read(reply: &Document, leases: &[Renewal], sent: Instant) -> Option<Vec<RenewReply>> {
+    let cursor = reply.get_document("cursor").ok()?;
+    if cursor.get_i64("id").ok()? != 0 {
+        return None;
     }
+    let rows = cursor.get_array("firstBatch").ok()?.iter().filter_map(Bson::as_document);
+    let rows: HashMap<_, _> =
+        rows.filter_map(|row| Some((row.get_str("_id").ok()?, row))).collect();
+    let renewed = |lease: &Renewal| {
+        let left = time_left(rows.get(lease.waiter.name.as_str())?, lease)?;
+        Some(RenewReply::Renewed(Validity::Until(deadline(sent, left))))
+    };
+    Some(leases.iter().map(|lease| renewed(lease).unwrap_or(RenewReply::Lost)).collect())
+}
+
+/// Returns the time from the row's `z` to the lease's expiry, or `None` if the lease has ended.
+fn time_left(row: &Document, lease: &Renewal) -> Option<Duration> {
+    let stored = row.get_document("h").ok()?.get_document(owner_key(lease.waiter.owner)).ok()?;
+    let (expiry, now) = (stored.get_datetime("u").ok()?, row.get_datetime("z").ok()?);
+    let is_held = stored.get_i64("t").ok()? == lease.token.get() as i64 && expiry > now;
+    is_held.then(|| expiry.saturating_duration_since(*now))
 }
 
 /// Returns the update for one lease. It changes nothing if the lease has ended.
@@ -150,5 +151,18 @@ pub(super) fn lease_filter(waiter: &LockRequest, token: Token) -> Document {
         "v": SCHEMA_VERSION,
         "$expr": { "$gt": [format!("${lease}.u"), "$$NOW"] },
         format!("{lease}.t"): token.get() as i64,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn g2_a_read_that_leaves_its_cursor_open_decides_nothing() {
+        let parse = |reply| parse_read(&reply, &[], Instant::now());
+        assert!(parse(doc! { "cursor": { "id": 0_i64, "firstBatch": [] } }).is_some());
+        assert!(parse(doc! { "cursor": { "id": 7_i64, "firstBatch": [] } }).is_none());
+        assert!(parse(doc! { "cursor": { "id": 0_i64 } }).is_none());
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mongodb::bson::{Document, RawArrayBuf, RawDocumentBuf, rawdoc};
+use mongodb::bson::{Document, RawArrayBuf, RawDocumentBuf, Timestamp, rawdoc};
 use mongodb::options::ClientOptions;
 
 use super::address::Namespace;
@@ -16,6 +16,14 @@ pub(super) struct Store {
     pub(super) login: Login,
     pub(super) collection: String,
     pub(super) deployment: Deployment,
+}
+
+/// The outcome of a batch of updates.
+pub(super) struct BatchOutcome {
+    /// The number of updates that found their document.
+    pub(super) matched: usize,
+    /// The cluster time of the batch. A standalone server has none.
+    pub(super) time: Option<Timestamp>,
 }
 
 impl Store {
@@ -55,12 +63,12 @@ impl Store {
         }
     }
 
-    /// Runs a batch of single-document updates. Returns the number of documents that matched.
+    /// Runs a batch of single-document updates.
     pub(super) async fn update_batch(
         &self,
         statements: RawArrayBuf,
         timeout: Duration,
-    ) -> Result<usize, RequestError> {
+    ) -> Result<BatchOutcome, RequestError> {
         let command = rawdoc! {
             "update": self.collection.as_str(),
             "updates": statements,
@@ -69,7 +77,8 @@ impl Store {
             "maxTimeMS": pipeline::to_millis(timeout).max(1),
         };
         let reply = self.run_command(command).await?;
-        Ok(usize::try_from(reply.get_i32("n").unwrap_or(0)).unwrap_or(0))
+        let matched = usize::try_from(reply.get_i32("n").unwrap_or(0)).unwrap_or(0);
+        Ok(BatchOutcome { matched, time: reply.get_timestamp("operationTime").ok() })
     }
 
     /// Runs a command on the primary. Fails if a majority didn't acknowledge the write, because a

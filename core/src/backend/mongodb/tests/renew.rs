@@ -1,7 +1,12 @@
 //! Tests for renewals.
 
+use fencelock_testkit::mongodb::MongoServer;
+use futures_util::{StreamExt, poll};
+
 use super::*;
+use crate::protocol::messages::NO_LIMIT;
 use crate::protocol::timing::Validity;
+use crate::runtime::clock;
 
 const RENEWED: RenewReply = RenewReply::Renewed(Validity::FullTtl);
 
@@ -12,6 +17,54 @@ fn renewal(waiter: &Arc<LockRequest>, token: Token) -> Renewal {
 async fn renew(fixture: &Fixture, leases: Vec<Renewal>) -> Vec<RenewReply> {
     let results = fixture.mongo.renew(leases).await.unwrap();
     results.into_iter().map(Result::unwrap).collect()
+}
+
+async fn acquire(fixture: &Fixture, waiter: Arc<LockRequest>) -> Renewal {
+    renewal(&waiter, expect_granted(fixture.enqueue(&waiter).await))
+}
+
+/// Acquires the locks `n0`, `n1` and so on.
+async fn acquire_many(fixture: &Fixture, count: usize) -> Vec<Renewal> {
+    let leases = (0..count).map(|n| acquire(fixture, waiter(&format!("n{n}"), 10 * TTL)));
+    futures_util::future::join_all(leases).await
+}
+
+/// Ends a lease, but leaves its entry in the document.
+async fn expire(fixture: &Fixture, lease: &Renewal) {
+    let end = format!("h.o{}.u", lease.waiter.owner);
+    let pipeline = vec![doc! { "$set": { end: { "$subtract": ["$$NOW", 1] } } }];
+    fixture.raw.update_one(doc! { "_id": lease.waiter.name.as_str() }, pipeline).await.unwrap();
+}
+
+/// Returns the number of statements that have written to the collection.
+async fn count_writes(fixture: &Fixture) -> u64 {
+    let stats = fixture.raw.aggregate([doc! { "$collStats": { "latencyStats": {} } }]).await;
+    let stats = stats.unwrap().next().await.unwrap().unwrap();
+    number(stats.get_document("latencyStats").unwrap().get_document("writes").unwrap(), "ops")
+}
+
+/// Asserts that the leases at the indexes `lost` are lost, and that each other lease has a deadline
+/// shortly before its stored expiry.
+async fn assert_only_lost(
+    fixture: &Fixture,
+    leases: &[Renewal],
+    replies: &[RenewReply],
+    lost: &[usize],
+) {
+    assert_eq!(replies.len(), leases.len());
+    for (n, (Renewal { waiter, .. }, reply)) in leases.iter().zip(replies).enumerate() {
+        if lost.contains(&n) {
+            assert_eq!(*reply, RenewReply::Lost, "lease {n}");
+            continue;
+        }
+        let RenewReply::Renewed(Validity::Until(deadline)) = *reply else {
+            panic!("lease {n} got {reply:?}")
+        };
+        let document = fixture.raw.find_one(doc! { "_id": waiter.name.as_str() }).await.unwrap();
+        let stored = time(lease(&document.unwrap(), waiter), "u") - fixture.now().await;
+        let left = clock::Instant::now().until(deadline).as_millis() as i64;
+        assert_just_below(left, ms(stored as u64));
+    }
 }
 
 #[tokio::test]
@@ -65,50 +118,91 @@ async fn g6_a_renewal_never_revives_or_re_creates() {
 #[ignore = "slow: make test-core"]
 async fn g2_each_lease_of_a_batch_gets_its_own_reply_slow() {
     let fixture = Fixture::new().await;
-    let mut leases = Vec::new();
-    for n in 0..620 {
-        leases.push(waiter(&format!("n{n}"), 10 * TTL));
-    }
-    let replies =
-        futures_util::future::join_all(leases.iter().map(|waiter| fixture.enqueue(waiter)));
-    let leases: Vec<_> =
-        leases.iter().zip(replies.await).map(|(p, l)| renewal(p, expect_granted(l))).collect();
+    let leases = acquire_many(&fixture, 620).await;
     let lost = [3, 77, 499, 500, 619];
     for n in lost {
-        let filter = doc! { "_id": format!("n{n}") };
-        let end = format!("h.o{}.u", leases[n].waiter.owner);
-        let pipeline = vec![doc! { "$set": { end: { "$subtract": ["$$NOW", 1] } } }];
-        fixture.raw.update_one(filter, pipeline).await.unwrap();
+        expire(&fixture, &leases[n]).await;
     }
-    let results = renew(&fixture, leases).await;
-    assert_eq!(results.len(), 620);
-    for (n, result) in results.into_iter().enumerate() {
-        let expected = if lost.contains(&n) { RenewReply::Lost } else { RENEWED };
-        assert_eq!(result, expected, "{n}");
-    }
+    let replies = renew(&fixture, leases.clone()).await;
+    assert_only_lost(&fixture, &leases, &replies, &lost).await;
 }
 
 /// Each round waits for a majority, so further rounds would cost the other leases under a lag.
 #[tokio::test]
 #[ignore = "needs a server: make test-core"]
-async fn g2_a_second_round_of_writes_finds_the_broken_leases_of_a_batch() {
+async fn g2_a_batch_with_broken_leases_needs_one_round_of_writes() {
     let fixture = Fixture::standalone().await;
-    let mut leases = Vec::new();
-    for n in 0..20 {
-        let holder = waiter(&format!("n{n}"), 10 * TTL);
-        leases.push(renewal(&holder, expect_granted(fixture.enqueue(&holder).await)));
-    }
-    let mut expected = [RENEWED; 20];
-    for n in [3, 11] {
+    let leases = acquire_many(&fixture, 20).await;
+    let lost = [3, 11];
+    for n in lost {
         assert!(fixture.mongo.force_release(&leases[n].waiter.name).await.unwrap());
-        expected[n] = RenewReply::Lost;
     }
-    let updates = async || {
-        let stats = fixture.raw.aggregate([doc! { "$collStats": { "latencyStats": {} } }]).await;
-        let stats = futures_util::StreamExt::next(&mut stats.unwrap()).await.unwrap().unwrap();
-        number(stats.get_document("latencyStats").unwrap().get_document("writes").unwrap(), "ops")
+    let before = count_writes(&fixture).await;
+    let replies = renew(&fixture, leases.clone()).await;
+    assert_eq!(count_writes(&fixture).await - before, 20);
+    assert_only_lost(&fixture, &leases, &replies, &lost).await;
+}
+
+#[tokio::test]
+#[ignore = "needs a server: make test-core"]
+async fn g2_releases_during_a_renewal_do_not_restart_it() {
+    let fixture = Fixture::standalone().await;
+    let leases = acquire_many(&fixture, 40).await;
+    let before = count_writes(&fixture).await;
+    let (mut renewing, mut released) = (fixture.mongo.0.renew(leases.clone()), 0);
+    // The job releases another lease whenever the renewal waits, but keeps the last ten.
+    let replies = loop {
+        fixture.release(&leases[released].waiter, leases[released].token).await;
+        released += 1;
+        match poll!(renewing.as_mut()) {
+            std::task::Poll::Ready(replies) => break replies,
+            _ if released == 30 => break renewing.await,
+            _ => {}
+        }
     };
-    let before = updates().await;
-    assert_eq!(renew(&fixture, leases).await, expected);
-    assert_eq!(updates().await - before, 2 * 20);
+    assert_eq!(count_writes(&fixture).await - before, 40 + released as u64);
+    let replies: Vec<_> = replies.unwrap().into_iter().map(Result::unwrap).collect();
+    assert_eq!(replies[0], RenewReply::Lost);
+    assert_only_lost(&fixture, &leases[released..], &replies[released..], &[]).await;
+}
+
+#[tokio::test]
+#[ignore = "needs a server: make test-core"]
+async fn g6_a_stored_lease_is_lost_if_it_has_expired_or_has_another_token() {
+    let fixture = Fixture::new().await;
+    let mut leases = acquire_many(&fixture, 3).await;
+    expire(&fixture, &leases[0]).await;
+    leases[1].token = Token::new_clamped(leases[1].token.get() - 1);
+    let replies = renew(&fixture, leases.clone()).await;
+    assert_only_lost(&fixture, &leases, &replies, &[0, 1]).await;
+}
+
+#[tokio::test]
+#[ignore = "needs a server: make test-core"]
+async fn g2_each_reader_of_a_name_gets_its_own_stored_expiry() {
+    let fixture = Fixture::new().await;
+    let mut leases = Vec::new();
+    for _ in 0..3 {
+        leases.push(acquire(&fixture, waiter_with_limit("n", 10 * TTL, "", NO_LIMIT)).await);
+    }
+    expire(&fixture, &leases[0]).await;
+    // The server extends one reader, and keeps the other's later expiry.
+    (leases[1].ttl, leases[2].ttl) = (20 * TTL, TTL);
+    let replies = renew(&fixture, leases.clone()).await;
+    assert_only_lost(&fixture, &leases, &replies, &[0]).await;
+}
+
+#[tokio::test]
+#[ignore = "needs a server: make test-core"]
+async fn g2_a_failed_read_neither_renews_nor_loses_a_lease() {
+    let server = MongoServer::start();
+    let fixture = Fixture::at(&server.url()).await;
+    let leases = acquire_many(&fixture, 2).await;
+    expire(&fixture, &leases[0]).await;
+    server.fail_commands(1, doc! { "failCommands": ["aggregate"], "errorCode": 50 });
+    let results = fixture.mongo.0.renew(leases.clone()).await.unwrap();
+    let is_retried = |result: &Result<_>| result.as_ref().is_err_and(|error| error.is_transient());
+    assert_eq!(Vec::from_iter(results.iter().map(is_retried)), [true; 2], "{results:?}");
+    let replies = renew(&fixture, leases.clone()).await;
+    assert_only_lost(&fixture, &leases, &replies, &[0]).await;
 }
