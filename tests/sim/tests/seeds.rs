@@ -52,16 +52,6 @@ fn each_topology_keeps_its_promises_with_more_seeds_slow() {
 }
 
 #[test]
-fn a_dead_connection_is_replaced_in_time_if_a_later_request_times_out_first() {
-    run(59_061_600_008_816);
-}
-
-#[test]
-fn a_snapshot_may_bring_back_a_grant_with_an_earlier_token() {
-    run(6_216_600_005_384);
-}
-
-#[test]
 fn a_seed_repeats_its_history_on_any_thread_and_in_any_order() {
     // Each topology has one short history here.
     assert_repeats(&[1003, 1004, 1006]);

@@ -70,6 +70,23 @@ async fn g4_short_requests_find_a_black_hole_together_slow() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
+async fn g4_a_dead_connection_is_replaced_at_once_if_a_later_request_times_out_first() {
+    let server = RedisServer::start();
+    let proxy = Proxy::to(server.port());
+    let (redis, _) = connect(&proxy.redis_url()).await;
+    assert!(attempt(&redis, HANG_TIMEOUT).await.is_some());
+    proxy.pause_connections();
+    let waiter = waiter("n", TTL);
+    let mut earlier = redis.acquire(&waiter, AcquireMode::Try);
+    assert!(timeout(ms(300), earlier.as_mut()).await.is_err());
+    // The silence since this request is too short to prove that the connection is dead.
+    attempt(&redis, ms(20)).await;
+    drop(earlier);
+    assert!(attempt(&redis, HANG_TIMEOUT).await.is_some_and(|reply| reply.is_ok()));
+}
+
+#[tokio::test]
 #[ignore = "slow: make test-core"]
 async fn g4_dropped_requests_do_not_replace_a_working_connection_slow() {
     let server = RedisServer::start();
