@@ -302,7 +302,8 @@ export class Lock {
 
   /**
    * Runs `body` with the lock held, then releases the lock. Returns the result of `body`, but
-   * rejects a generator with InvalidArgumentError, because its code would run without the lock.
+   * rejects a generator or an Observable with InvalidArgumentError, because its code would run
+   * without the lock. Return `lastValueFrom(observable)` instead of an Observable.
    *
    * If the lease was lost, the call rejects with LockLostError, also if `body` threw an error that
    * has the loss among its causes, such as an AbortError from {@link Lease.signal}. After any other
@@ -317,7 +318,8 @@ export class Lock {
 
   /**
    * Runs a database transaction under the lock, and releases the lock after the commit. Returns the
-   * result of `body`, but rolls back and rejects with InvalidArgumentError for a generator.
+   * result of `body`, but rolls back and rejects with InvalidArgumentError for a generator or an
+   * Observable. Return `lastValueFrom(observable)` instead of an Observable.
    *
    * Other holders wait for your commit in the database, even if the lock expires first. Your
    * database needs a small table for that, which `fencelock fence postgresql` prints.

@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { defer, lastValueFrom } from 'rxjs'
 import ts from 'typescript'
 import {
   connect,
@@ -45,6 +46,34 @@ onEach(['memory'], 'using rejects a generator, but no other iterable', async (_,
     }
     for (const result of [null, [1], new Set([1]).values(), { next() {} }, new ReadableStream()]) {
       assert.equal(await lock.using(() => result), result)
+    }
+  })
+})
+
+onEach(['memory'], 'using rejects an Observable, but no lookalike', async (_, url, name) => {
+  await using_(url, async (client) => {
+    const lock = client.lock(name)
+    const work = (lease) => defer(async () => lease.held)
+    const rejection = { code: 'INVALID_ARGUMENT', message: /Observable.*lastValueFrom/ }
+    for (const body of [work, async (lease) => work(lease)]) {
+      await assert.rejects(lock.using(body), rejection)
+      assert.equal((await client.inspect(name)).state, 'free')
+    }
+    assert.equal(await lock.using((lease) => lastValueFrom(work(lease))), true)
+
+    const proxy = (get) => new Proxy({}, { get: (_, key) => (key === 'then' ? undefined : get()) })
+    const [mock, strict] = [proxy(() => () => {}), proxy(() => assert.fail('an unknown key'))]
+    for (const result of [mock, strict, { subscribe() {} }, { undefined: 1 }, 'text']) {
+      assert.ok((await lock.using(() => result)) === result)
+    }
+
+    // A polyfill of the symbol changes the key of the libraries that are loaded after it.
+    Symbol.observable = Symbol('observable')
+    try {
+      const polyfilled = () => ({ [Symbol.observable]() {} })
+      for (const body of [polyfilled, work]) await assert.rejects(lock.using(body), rejection)
+    } finally {
+      delete Symbol.observable
     }
   })
 })

@@ -1,6 +1,7 @@
 // Tests of calls that begin in a body. rivals.test.mjs has those that need one of its names.
 
 import assert from 'node:assert/strict'
+import { of } from 'rxjs'
 import {
   asOtherCaller,
   event,
@@ -38,7 +39,7 @@ test('g11: work that outlives its body gets its own transaction', async (t) => {
   assert.equal(await later, 1)
 })
 
-test('g11: a body that returns a generator commits nothing', async (t) => {
+test('g11: a body that returns a generator or an Observable commits nothing', async (t) => {
   const { pool, client, lock, sold } = await shop(t, 'postgresql')
   const other = client.lock('b')
   const forms = [
@@ -46,10 +47,15 @@ test('g11: a body that returns a generator commits nothing', async (t) => {
     (body) => lock.using(async (lease) => void (await lease.transaction(pool, body))),
     (body) => lock.transaction(pool, async () => void (await other.transaction(pool, body))),
   ]
+  const results = [
+    [function* () {}, /generator/],
+    [async function* () {}, /generator/],
+    [() => of(1), /Observable.*lastValueFrom/],
+  ]
   for (const run of forms) {
-    for (const generate of [function* () {}, async function* () {}]) {
-      const body = (connection) => buy(connection).then(generate)
-      await assert.rejects(run(body), { code: 'INVALID_ARGUMENT', message: /generator/ })
+    for (const [createResult, message] of results) {
+      const body = (connection) => buy(connection).then(createResult)
+      await assert.rejects(run(body), { code: 'INVALID_ARGUMENT', message })
       assert.deepEqual([await sold(), await isFree(lock), await isFree(other)], [0, true, true])
     }
   }
