@@ -1,4 +1,4 @@
-//! Renews many leases with one write, and at most one read.
+//! Renews each batch of leases with one write, and at most one read.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -48,41 +48,42 @@ impl MongoDbInner {
         }
         // The server only reports how many leases matched. A second write wouldn't tell which,
         // because the client's next release could spoil its count again.
-        let (read, sent) = (self.build_read(leases, write.time, timeout), Instant::now());
+        let read = build_read(&self.store.collection, leases, write.time, timeout);
+        let sent = Instant::now();
         let reply = self.store.run_command(read).await.map_err(translate)?;
         parse_read(&reply, leases, sent)
             .ok_or_else(|| self.store.deployment.unavailable("sent an incomplete list of leases"))
     }
+}
 
-    /// Returns a read of the stored leases, with the server's time in `z`. It includes the write
-    /// at `written_at`, and shows nothing that a failover can undo.
-    fn build_read(
-        &self,
-        leases: &[Renewal],
-        written_at: Option<Timestamp>,
-        timeout: Duration,
-    ) -> RawDocumentBuf {
-        let names: Vec<_> = leases.iter().map(|lease| lease.waiter.name.as_str()).collect();
-        let mut fields = doc! { "z": "$$NOW" };
-        for lease in leases {
-            fields.insert(format!("h.{}", owner_key(lease.waiter.owner)), 1);
-        }
-        let mut read_concern = doc! { "level": "majority" };
-        if let Some(time) = written_at {
-            read_concern.insert("afterClusterTime", time);
-        }
-        to_raw_document(&doc! {
-            "aggregate": &self.store.collection,
-            "pipeline": [
-                { "$match": { "_id": { "$in": names }, "v": SCHEMA_VERSION } },
-                { "$project": fields },
-            ],
-            "readConcern": read_concern,
-            // A full batch would leave the cursor open.
-            "cursor": { "batchSize": MAX_BATCH_SIZE as i32 + 1 },
-            "maxTimeMS": to_millis(timeout).max(1),
-        })
+/// Returns a read of the stored leases, with the server's time in `z`. The read includes the write
+/// at `written_at`, and shows nothing that a failover can undo.
+fn build_read(
+    collection: &str,
+    leases: &[Renewal],
+    written_at: Option<Timestamp>,
+    timeout: Duration,
+) -> RawDocumentBuf {
+    let names: Vec<_> = leases.iter().map(|lease| lease.waiter.name.as_str()).collect();
+    let mut fields = doc! { "z": "$$NOW" };
+    for lease in leases {
+        fields.insert(format!("h.{}", owner_key(lease.waiter.owner)), 1);
     }
+    let mut read_concern = doc! { "level": "majority" };
+    if let Some(time) = written_at {
+        read_concern.insert("afterClusterTime", time);
+    }
+    to_raw_document(&doc! {
+        "aggregate": collection,
+        "pipeline": [
+            { "$match": { "_id": { "$in": names }, "v": SCHEMA_VERSION } },
+            { "$project": fields },
+        ],
+        "readConcern": read_concern,
+        // The cursor would stay open if the documents filled its first batch.
+        "cursor": { "batchSize": MAX_BATCH_SIZE as i32 + 1 },
+        "maxTimeMS": to_millis(timeout).max(1),
+    })
 }
 
 /// Returns each lease's state from a read that was sent at `sent`. Returns `None` if the reply may
@@ -157,6 +158,14 @@ pub(super) fn lease_filter(waiter: &LockRequest, token: Token) -> Document {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn g1_the_read_includes_the_write_and_needs_a_majority() {
+        let time = Timestamp { time: 7, increment: 1 };
+        let read = build_read("locks", &[], Some(time), Duration::from_secs(1));
+        let expected = rawdoc! { "level": "majority", "afterClusterTime": time };
+        assert_eq!(read.get_document("readConcern").unwrap(), &*expected);
+    }
 
     #[test]
     fn g2_a_read_that_leaves_its_cursor_open_decides_nothing() {

@@ -1,6 +1,7 @@
 //! Tests for renewals.
 
 use fencelock_testkit::mongodb::MongoServer;
+use fencelock_testkit::proxy::Proxy;
 use futures_util::{StreamExt, poll};
 
 use super::*;
@@ -204,5 +205,21 @@ async fn g2_a_failed_read_neither_renews_nor_loses_a_lease() {
     let is_retried = |result: &Result<_>| result.as_ref().is_err_and(|error| error.is_transient());
     assert_eq!(Vec::from_iter(results.iter().map(is_retried)), [true; 2], "{results:?}");
     let replies = renew(&fixture, leases.clone()).await;
+    assert_only_lost(&fixture, &leases, &replies, &[0]).await;
+}
+
+#[tokio::test]
+#[ignore = "slow: make test-core"]
+async fn g1_a_late_reply_to_the_read_does_not_extend_a_deadline_slow() {
+    let server = MongoServer::start();
+    let proxy = Proxy::to(server.port());
+    let fixture = Fixture::at(&format!("mongodb://{}/?directConnection=true", proxy.host())).await;
+    let leases =
+        [acquire(&fixture, waiter("m", TTL)).await, acquire(&fixture, waiter("n", TTL)).await];
+    expire(&fixture, &leases[0]).await;
+    // The delay exceeds the margin for clock drift, which would otherwise hide the excess.
+    proxy.delay(ms(1_000));
+    let replies = renew(&fixture, leases.to_vec()).await;
+    proxy.delay(Duration::ZERO);
     assert_only_lost(&fixture, &leases, &replies, &[0]).await;
 }
