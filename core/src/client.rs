@@ -245,7 +245,7 @@ impl Client {
     /// Use it only in emergencies, because a former holder may not notice until its next renewal.
     /// Until then, two holders can believe that they have the lock.
     ///
-    /// If the lock changes hands during the call, the call can end the new holder's lease. It is
+    /// The call can end a new holder's lease if the lock changes hands meanwhile. The call is
     /// never retried after an error, so inspect the lock before you call it again.
     pub async fn force_release(&self, name: &str) -> Result<bool> {
         let name = self.handle.settings().check_name(name)?;
