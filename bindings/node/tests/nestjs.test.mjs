@@ -1,4 +1,5 @@
-// The recipe for NestJS compiles, sells under the lock, and survives a TERM.
+// The recipe for NestJS compiles, sells under the lock, and survives a TERM. The page's interceptor
+// locks a handler and passes its reply on.
 
 import assert from 'node:assert/strict'
 import { readFileSync, writeFileSync } from 'node:fs'
@@ -6,15 +7,15 @@ import { createRequire } from 'node:module'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { connect } from '../index.mjs'
-import { directory, Program, SLOW, serverUrl, test, uniqueName } from './support.mjs'
+import { backendUrl, directory, Program, SLOW, serverUrl, test, uniqueName } from './support.mjs'
 
 const require = createRequire(import.meta.url)
 const ROOT = fileURLToPath(new URL('..', import.meta.url))
+const PAGE = readFileSync(new URL('../../../core/docs/frameworks.md', import.meta.url), 'utf8')
 
 /** Returns the page's module as CommonJS. It also exports `main`, with the lines for main.ts. */
 function compile(t, name) {
-  const page = readFileSync(new URL('../../../core/docs/frameworks.md', import.meta.url), 'utf8')
-  const [recipe, main] = [...page.matchAll(/^```ts\n(.*?)^```$/gms)].map(([, code]) => code)
+  const [recipe, main] = [...PAGE.matchAll(/^```ts\n(.*?)^```$/gms)].map(([, code]) => code)
   const source = `
     import type { INestApplication } from '@nestjs/common'
     import type { Lease } from 'fencelock'
@@ -119,4 +120,44 @@ test('g1 a second delivery fails in NestJS while the lock is taken', { skip: SLO
   const twice = 'await Promise.race([sales.sell(1), sales.sell(1)])'
   const { name, service } = await start(t, `${twice}.catch((error) => console.log(error.status))`)
   assert.deepEqual([await service.line(), await service.line()], [`${name}/1`, '503'])
+})
+
+/**
+ * Returns a function that calls `handler` behind the page's interceptor. NestJS runs the same
+ * pipeline for a route, but a web server would add its packages to each user's `make node`.
+ */
+async function intercepted(t, lock, handler) {
+  const { Module, UseInterceptors } = require('@nestjs/common')
+  const { ExternalContextCreator, NestFactory } = require('@nestjs/core')
+  const { from, lastValueFrom } = require('rxjs')
+  const [, code] = PAGE.match(/`([^`\n]*next\.handle\(\)[^`\n]*)`/)
+  const recipe = new Function('from', 'lastValueFrom', 'lock', 'next', `return ${code}`)
+
+  class Shop {
+    sell = handler
+  }
+  UseInterceptors({ intercept: (_, next) => recipe(from, lastValueFrom, lock, next) })(Shop)
+  class App {}
+  Module({ providers: [Shop] })(App)
+  const app = await NestFactory.createApplicationContext(App, { logger: false })
+  t.after(() => app.close())
+  return app.get(ExternalContextCreator).create(app.get(Shop), handler, 'sell')
+}
+
+test('g1 an interceptor of NestJS serves two callers in turn, each with its array', async (t) => {
+  const client = await connect(backendUrl(t, 'redis'))
+  t.after(() => client.close())
+  const name = uniqueName()
+  let sold = 0
+  const sell = await intercepted(t, client.lock(name), async () => {
+    const before = sold
+    const { state } = await client.inspect(name)
+    sold = before + 1
+    return [sold, state]
+  })
+
+  assert.deepEqual((await Promise.all([sell(), sell()])).sort(), [
+    [1, 'held'],
+    [2, 'held'],
+  ])
 })
