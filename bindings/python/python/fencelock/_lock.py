@@ -245,6 +245,10 @@ class Lock(Transactional):
             @client.lock("order/{order.id}")
             def ship(order): ...
 
+        Put the lock directly above the ``def``. Above the decorator of a route or task, it locks
+        nothing, because the framework has registered the bare function. But keep Django's
+        ``transaction.atomic`` below the lock, because a commit after the release can lose updates.
+
         The arguments of each call fill the name's fields, as in ``str.format``. Write ``{{`` and
         ``}}`` for literal braces. Only decorators fill fields. Decorating raises InvalidArgument if
         a field names no parameter, and TypeError for a generator.
@@ -252,6 +256,10 @@ class Lock(Transactional):
         A call raises InvalidArgument if a field is a set or dict, also inside a list or tuple. It
         raises TypeError if a wrapper such as ``contextmanager`` would run its generator later,
         which fencelock only sees if the wrapper uses ``functools.wraps``.
+
+        The lock doesn't cover a future or task that the function returns. Tornado's
+        ``gen.coroutine`` and Twisted's ``inlineCallbacks`` return such an object, so their work
+        continues after the release, and you get no TypeError.
         """
         return decorate(self, function, skips=False)
 
