@@ -123,8 +123,8 @@ test('g1 a second delivery fails in NestJS while the lock is taken', { skip: SLO
 })
 
 /**
- * Returns a function that calls `handler` behind the page's interceptor. NestJS runs the same
- * pipeline for a route, but a web server would add its packages to each user's `make node`.
+ * Returns a function that calls `handler` behind the page's interceptor. NestJS intercepts a route
+ * with the same code, but a web server would add its packages to each user's `make node`.
  */
 async function intercepted(t, lock, handler) {
   const { Module, UseInterceptors } = require('@nestjs/common')
