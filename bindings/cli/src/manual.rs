@@ -77,7 +77,8 @@ const PROCESSES: &[(&str, &str)] = &[
          host. It reports the local processes that survive its KILL. Run fencelock on the other \
          host, or write sudo /path/to/fencelock run --url, with fl.password_file in the URL. Keep \
          the password itself out of that URL and out of --preserve-env=NAME, because sudo writes \
-         both the command line and that variable's value to the system log.",
+         both the command line and that variable's value to the system log. fl.password_file \
+         doesn't cover the sentinels' password, so sudo logs fl.sentinel_password with the URL.",
     ),
     (
         "Processes from before the command",
