@@ -54,7 +54,7 @@ onEach(['memory'], 'using rejects an Observable, but no lookalike', async (_, ur
   await using_(url, async (client) => {
     const lock = client.lock(name)
     const work = (lease) => defer(async () => lease.held)
-    const rejection = { code: 'INVALID_ARGUMENT', message: /Observable.*lastValueFrom/ }
+    const rejection = { code: 'INVALID_ARGUMENT', message: /Observable.*lastValueFrom.* from\(/ }
     for (const body of [work, async (lease) => work(lease)]) {
       await assert.rejects(lock.using(body), rejection)
       assert.equal((await client.inspect(name)).state, 'free')
