@@ -67,6 +67,13 @@ CLAIMS = [
         "jobs.md",
         "Spring's *",
     ),
+    Claim(
+        "core/docs/jobs.md",
+        ["java"],
+        "bindings/java/spring-tests/src/test/java/dev/fencelock/spring/DocsTest.java",
+        "Leader election",
+        "Leader election",
+    ),
     Claim("core/docs/deploy.md", ["python"], "tests/e2e/docs/test_python_events.py", "deploy.md"),
     Claim(
         "core/docs/testing.md",

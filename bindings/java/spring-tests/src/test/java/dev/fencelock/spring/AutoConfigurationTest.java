@@ -198,40 +198,46 @@ class AutoConfigurationTest {
     @Test
     @Tag("slow")
     void leadershipPassesToTheNextCandidate() {
-        application.withPropertyValues(memory()).run(context -> {
-            SynchronousQueue<String> leaders = new SynchronousQueue<>();
-            LockRegistry registry = context.getBean(LockRegistry.class);
-            LockRegistryLeaderInitiator one = candidate(registry, "one", leaders);
-            one.start();
-            assertEquals("one", leaders.poll(20, TimeUnit.SECONDS));
-            LockRegistryLeaderInitiator two = candidate(registry, "two", leaders);
-            two.start();
-            assertTrue(one.getContext().isLeader());
-            one.stop();
-            assertEquals("two", leaders.poll(20, TimeUnit.SECONDS));
-            two.stop();
-        });
+        application
+                .withUserConfiguration(OwnRegistry.class)
+                .withPropertyValues(memory())
+                .run(context -> {
+                    SynchronousQueue<String> leaders = new SynchronousQueue<>();
+                    LockRegistry registry = context.getBean(LockRegistry.class);
+                    LockRegistryLeaderInitiator one = candidate(registry, "one", leaders);
+                    one.start();
+                    assertEquals("one", leaders.poll(20, TimeUnit.SECONDS));
+                    LockRegistryLeaderInitiator two = candidate(registry, "two", leaders);
+                    two.start();
+                    assertTrue(one.getContext().isLeader());
+                    one.stop();
+                    assertEquals("two", leaders.poll(20, TimeUnit.SECONDS));
+                    two.stop();
+                });
     }
 
     /** This order is why jobs.md advises a lock for each piece of the leader's work. */
     @Test
     @Tag("slow")
     void aStoppedLeaderReleasesBeforeOnRevoked() {
-        application.withPropertyValues(memory()).run(context -> {
-            NamedLock lock = context.getBean(Fencelock.class).lock("reports");
-            CompletableFuture<Boolean> wasLocked = new CompletableFuture<>();
-            LockRegistryLeaderInitiator leader = new LockRegistryLeaderInitiator(
-                    context.getBean(LockRegistry.class), new DefaultCandidate("one", "reports") {
-                        @Override
-                        public void onRevoked(Context revoked) {
-                            wasLocked.complete(lock.isLocked());
-                        }
-                    });
-            leader.start();
-            Race.await("the leadership", leader.getContext()::isLeader);
-            leader.stop();
-            assertFalse(wasLocked.get(20, TimeUnit.SECONDS));
-        });
+        application
+                .withUserConfiguration(OwnRegistry.class)
+                .withPropertyValues(memory())
+                .run(context -> {
+                    NamedLock lock = context.getBean(Fencelock.class).lock("reports");
+                    CompletableFuture<Boolean> wasLocked = new CompletableFuture<>();
+                    LockRegistryLeaderInitiator leader = new LockRegistryLeaderInitiator(
+                            context.getBean(LockRegistry.class), new DefaultCandidate("one", "reports") {
+                                @Override
+                                public void onRevoked(Context revoked) {
+                                    wasLocked.complete(lock.isLocked());
+                                }
+                            });
+                    leader.start();
+                    Race.await("the leadership", leader.getContext()::isLeader);
+                    leader.stop();
+                    assertFalse(wasLocked.get(20, TimeUnit.SECONDS));
+                });
     }
 
     private static LockRegistryLeaderInitiator candidate(

@@ -1,5 +1,6 @@
 package dev.fencelock.spring;
 
+import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
@@ -65,6 +66,12 @@ class DocsTest {
         String page = read(file);
         String section = page.substring(page.lastIndexOf("```java", page.indexOf("\n@Locked(")));
         assertSellsOneUnit(String.format(around, block(section)));
+    }
+
+    @Test
+    void theTestsUseTheRegistryOfThePage() throws Exception {
+        String bean = block(read("../../../core/docs/jobs.md").split("## Leader election")[1]);
+        assertThat(read("src/test/java/dev/fencelock/spring/OwnRegistry.java")).containsIgnoringWhitespaces(bean);
     }
 
     static String read(String page) throws IOException {

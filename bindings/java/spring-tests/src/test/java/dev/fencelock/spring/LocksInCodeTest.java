@@ -14,19 +14,17 @@ import dev.fencelock.UnfencedException;
 import dev.fencelock.UnsupportedException;
 import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.locks.Lock;
 import javax.sql.DataSource;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 import org.mockito.Mockito;
 import org.springframework.context.annotation.Bean;
-import org.springframework.integration.support.locks.LockRegistry;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.DataSourceTransactionManager;
 import org.springframework.jdbc.datasource.DriverManagerDataSource;
 import org.springframework.transaction.support.TransactionTemplate;
 
-/** The beans {@link Locks} and {@link LockRegistry}, in an application without a database. */
+/** The bean {@link Locks}, in an application without a database. */
 class LocksInCodeTest {
     private final App app =
             new App().set("fencelock.ttl=5m", "fencelock.timeout=10ms").start();
@@ -146,13 +144,5 @@ class LocksInCodeTest {
     @Test
     void aPlainLockRejectsUnfinishedWork() {
         Checks.fails(UnfencedException.class, () -> locks.call("job", CompletableFuture::new), "Finish the work");
-    }
-
-    @Test
-    void theRegistryFollowsTheTtl() {
-        Lock lock = app.bean(LockRegistry.class).obtain("job");
-        lock.lock();
-        assertThat(inspect().ttlLeft()).isGreaterThan(Duration.ofMinutes(4));
-        lock.unlock();
     }
 }

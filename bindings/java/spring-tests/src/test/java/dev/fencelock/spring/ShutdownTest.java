@@ -118,7 +118,7 @@ class ShutdownTest {
     @ParameterizedTest
     @CsvSource({"annotation, false", "annotation, true", "shedlock, false", "registry, false"})
     void aTaskKeepsItsLockWhileSpringWaitsForIt(String kind, boolean hasOwnClient) {
-        App prepared = new App().beans(Pool.class, Jobs.class);
+        App prepared = new App().beans(Pool.class, Jobs.class, OwnRegistry.class);
         try (App app = (hasOwnClient ? prepared.beans(OwnClient.class) : prepared).start()) {
             Fencelock client = app.bean(Fencelock.class);
             Pool pool = app.bean(Pool.class);

@@ -20,7 +20,7 @@ import org.springframework.integration.support.locks.LockRegistry;
 @Tag("slow")
 class TurnsTest {
     private final App app = new App()
-            .beans(Jobs.class)
+            .beans(Jobs.class, OwnRegistry.class)
             .set("fencelock.url=" + Database.serverUrl("redis") + "?fl.prefix=" + UUID.randomUUID())
             .start();
 

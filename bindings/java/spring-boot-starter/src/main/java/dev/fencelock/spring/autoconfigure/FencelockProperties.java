@@ -50,7 +50,7 @@ public class FencelockProperties {
      */
     private Duration timeout = Duration.ofSeconds(30);
 
-    /** Time for which the backend keeps a lock of @Locked, Locks or the LockRegistry after a crash. */
+    /** Time for which the backend keeps a lock of @Locked or Locks after a crash. */
     private Duration ttl = Duration.ofSeconds(30);
 
     /** Order of the advice for @Locked. Advice with a lower order runs outside the lock. */
