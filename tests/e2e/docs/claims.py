@@ -50,6 +50,7 @@ CLAIMS = [
             ("jobs.md", "From a request to a job", "test_celery.py"),
             ("jobs.md", "APScheduler", "test_jobs.py"),
             ("jobs.md", "Leader election", "test_jobs.py"),
+            ("migrate/README.md", "Put the transaction under the lock", "test_late_commit.py"),
             ("operate.md", "Several Python workers", "test_metrics.py"),
         ]
     ),
