@@ -174,7 +174,18 @@ test('g2 the replacement of extend finds a loss too', { skip: SLOW }, async (t) 
   const lease = await client.lock(name, { ttl: 600_000 }).acquire()
   await redis.del(name)
   lease.check() // only knows the last renewal
-  await assert.rejects(run(replacement('extend'), { lease }), LockLostError)
+  await assert.rejects(run(replacement('extend'), { lease, ttl: 60_000 }), LockLostError)
+})
+
+test('g2 the replacement of extend keeps the lock as long', { skip: SLOW }, async (t) => {
+  const { redis, client, name } = await connectBoth(t)
+  const ttl = 600_000
+  const held = await new Redlock([redis]).lock(`${name}/old`, 30_000)
+  await held.extend(ttl)
+  await run(replacement('extend'), { lease: await client.lock(name).acquire(), ttl })
+  for (const key of [`${name}/old`, name]) {
+    assert.equal(Math.round((await redis.pttl(key)) / 60_000), 10, key)
+  }
 })
 
 test("g2 the body of redlock's using still gets a signal", { skip: SLOW }, async (t) => {

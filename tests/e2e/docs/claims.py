@@ -50,7 +50,8 @@ CLAIMS = [
             ("jobs.md", "From a request to a job", "test_celery.py"),
             ("jobs.md", "APScheduler", "test_jobs.py"),
             ("jobs.md", "Leader election", "test_jobs.py"),
-            ("migrate/README.md", "Put the transaction under the lock", "test_late_commit.py"),
+            ("migrate/README.md", "Finish under the lock", "test_late_commit.py"),
+            ("migrate/README.md", "Replace the expiry", "test_expiry.py"),
             ("operate.md", "Several Python workers", "test_metrics.py"),
         ]
     ),

@@ -16,7 +16,7 @@ from sqlalchemy import Connection, Engine, create_engine, event, make_url, text
 pytestmark = pytest.mark.slow
 
 HANG = 60
-FORMS = pages.code(MIGRATE, "python", "Put the transaction under the lock").split("\n\n")
+FORMS = pages.code(MIGRATE, "python", "Finish under the lock").split("\n\n")
 TABLE = f"product_{uuid.uuid4().hex}"
 STOCK = text(f"SELECT stock FROM {TABLE}")
 

@@ -73,7 +73,11 @@ ROWS = [
         "isLockedByCurrentThread()",
         "boolean hazelcastCheck(NamedLock lock) { return %s; }",
     ),
-    ("From ShedLock", "LockExtender", "void shedLockExtend(NamedLock lock) { %s; }"),
+    (
+        "From ShedLock",
+        "LockExtender",
+        "void shedLockExtend(NamedLock lock, Duration lockAtMostFor) { %s; }",
+    ),
 ]
 
 
@@ -145,8 +149,9 @@ def test_g1_shedlock_is_replaced_in_two_releases(classes: str) -> None:
         for other in range(3)
     ]
     assert printed[9] == "2 repeats the short run of 1: false"
+    assert printed[10] == "1 keeps lockAtMostFor: true"
     # ShedLock's Redis record can have the same key as fencelock's. Its unlock deletes any record.
-    assert printed[10:] == ["the same key: true", "ours: true", "its unlock deletes ours: FREE"]
+    assert printed[11:] == ["the same key: true", "ours: true", "its unlock deletes ours: FREE"]
 
 
 def test_g1_curator_is_replaced_in_one_release(classes: str) -> None:
@@ -160,6 +165,7 @@ def test_the_rows_notice_a_loss_and_an_interrupt_as_the_old_calls_do(classes: st
         "Hazelcast's row: true",
         "ShedLock sees a loss: true",
         "its row: true",
+        "its row extends as far: true",
         "Redisson locks again after a worker's release: true",
         "its row: true",
         "Curator stops waiting at a shutdown: true",

@@ -48,6 +48,11 @@ final class ShedLockPage {
         releases.get(1).accept(() -> {});
         release2.accept(() -> isRepeated.set(true));
         System.out.println("2 repeats the short run of 1: " + isRepeated);
+        endMinimumTimes(client);
+        releases.get(1).accept(() -> {
+            Duration left = client.inspect("nightly").ttlLeft();
+            System.out.println("1 keeps lockAtMostFor: " + (left.toMinutes() >= 29));
+        });
         bareDelete(arguments[0], arguments[1]);
         System.exit(0);
     }

@@ -51,6 +51,11 @@ final class TableRows {
 
         System.out.println("ShedLock sees a loss: " + shedLockSeesALoss(arguments[0], name));
         System.out.println("its row: " + seesALoss(client.lock(name + "-3", LONG), other, TableRows::extend));
+        NamedLock extended = client.lock(name + "-extended");
+        extended.lock();
+        extend(extended);
+        Duration left = other.inspect(extended.name()).ttlLeft();
+        System.out.println("its row extends as far: " + (left.toHours() >= 2));
 
         old.lock();
         CompletableFuture.runAsync(old::forceUnlock).join();
@@ -75,7 +80,7 @@ final class TableRows {
 
     private static boolean extend(NamedLock lock) {
         try {
-            Rows.shedLockExtend(lock);
+            Rows.shedLockExtend(lock, Duration.ofHours(3));
             return true;
         } catch (LockLostException lost) {
             return false;

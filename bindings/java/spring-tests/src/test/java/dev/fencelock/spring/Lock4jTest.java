@@ -20,12 +20,16 @@ import java.util.List;
 import java.util.UUID;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
 import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
+import org.springframework.data.redis.core.StringRedisTemplate;
 
 /** Runs the migration guide's executor in the real lock4j, next to lock4j's own executor for Redis. */
 @Tag("slow")
@@ -106,6 +110,28 @@ class Lock4jTest {
         oldJobs.run(id, () -> assertThrows(LockFailureException.class, () -> newJobs.submit(id)));
         newJobs.run(id, () -> assertThrows(LockFailureException.class, () -> oldJobs.submit(id)));
         assertThat(state()).isEqualTo(State.FREE);
+    }
+
+    @ParameterizedTest
+    @ValueSource(longs = {-1, 10_000, 600_000})
+    void g2AKeyGetsTheSameExpiryAsFromLock4j(long expire) {
+        // This default is above fencelock's ttl, so the two can't agree by chance.
+        App app = release.start(app(), "lock4j.expire=120000");
+        LockTemplate template = app.bean(LockTemplate.class);
+        StringRedisTemplate redis = app.bean(StringRedisTemplate.class);
+        redis.hasKey(key); // connects before the clock runs
+
+        long start = System.nanoTime();
+        LockInfo old = template.lock(id, expire, 0, RedisTemplateLockExecutor.class);
+        LockInfo held = template.lock(key, expire, 0);
+        long oldExpiry = redis.getExpire(id, TimeUnit.MILLISECONDS);
+        long expiry = redis.getExpire(key, TimeUnit.MILLISECONDS);
+        long elapsed = TimeUnit.NANOSECONDS.toMillis(System.nanoTime() - start) + 2; // both expiries are rounded
+
+        assertThat(state()).isEqualTo(State.HELD);
+        assertThat(expiry).isBetween(oldExpiry - elapsed, oldExpiry + elapsed);
+        assertThat(template.releaseLock(old)).isTrue();
+        assertThat(template.releaseLock(held)).isTrue();
     }
 
     @Test

@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.fencelock.LockInfo.State;
 import dev.fencelock.LockLostException;
 import java.nio.file.Path;
+import java.time.Duration;
 import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicBoolean;
@@ -32,6 +33,7 @@ public class ScheduledJobTest {
             "\n",
             "import dev.fencelock.Fencelock;",
             "import dev.fencelock.spring.*;",
+            "import java.time.Duration;",
             "import org.springframework.beans.factory.annotation.Autowired;",
             "import org.springframework.scheduling.annotation.*;",
             "@EnableScheduling",
@@ -128,6 +130,25 @@ public class ScheduledJobTest {
             };
             assertThrows(LockLostException.class, () -> tick(app));
             assertEquals(1, batches.get());
+        }
+    }
+
+    @Test
+    void theMigrationGuidesRenewalLastsForTheJobButNotBeyondMinHold() throws Exception {
+        String section = Release.section("README.md", "Replace the expiry", "Replace the expiry");
+        Matcher call = Pattern.compile("`(client\\.lock\\(name\\).*?)`").matcher(section);
+        assertTrue(call.find());
+        String renewal = "String name = \"nightly\"; " + call.group(1) + "; while";
+        try (App app = appWith(Release.replace(recipe(Scheduled.CRON_DISABLED), "while", renewal))
+                .start()) {
+            batch = () -> {
+                Duration left = app.other().inspect("nightly").ttlLeft();
+                assertTrue(left.toMinutes() >= 9, left::toString);
+                return batches.incrementAndGet() < 2;
+            };
+            tick(app);
+            assertEquals(2, batches.get());
+            assertTrue(app.other().inspect("nightly").ttlLeft().getSeconds() <= 30);
         }
     }
 
