@@ -286,6 +286,7 @@ def mongodb() -> Iterator[dict[str, str]]:
         yield {
             "mongodb://127.0.0.1/?replicaSet=rs0": url,
             '"shop"': repr(database),
+            "prod.fencelock": f"{database}.fencelock",
             "product/123": f"product/{database}",
         }
         server.drop_database(database)

@@ -11,7 +11,7 @@ import pages
 import pytest
 from migration import MIGRATE, own_server
 from redis import Redis
-from services import with_ttl
+from services import Service, with_ttl
 
 pytestmark = pytest.mark.slow
 
@@ -69,3 +69,13 @@ def test_g2_the_holder_still_notices_a_deleted_key_within_the_ttl(has_outage: bo
 
         with pytest.raises(fencelock.LockLost):
             run(REMEDY, url, work)
+
+
+@pytest.mark.parametrize("minutes", [1, 10])
+def test_the_renewal_needs_a_max_hold_no_lower_than_the_old_expiry(
+    service: Service, minutes: int
+) -> None:
+    def work(lease: fencelock.Lease) -> None:
+        assert round(lease.remaining / 60) == minutes
+
+    run(re.sub(r"max_hold=\d+", f"max_hold={minutes * 60}", REMEDY), service.url, work)

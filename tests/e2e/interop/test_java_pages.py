@@ -76,7 +76,7 @@ ROWS = [
     (
         "From ShedLock",
         "LockExtender",
-        "void shedLockExtend(NamedLock lock, Duration lockAtMostFor) { %s; }",
+        "void shedLockExtend(NamedLock lock, Duration duration) { %s; }",
     ),
 ]
 

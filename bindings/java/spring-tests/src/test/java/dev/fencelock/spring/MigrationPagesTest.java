@@ -285,7 +285,7 @@ class MigrationPagesTest {
 
     @Nested
     class OnMongoDb extends Page {
-        private static final String PAGE_URL = "mongodb://127.0.0.1/?replicaSet=rs0";
+        private static final String PAGE_URL = "mongodb://127.0.0.1/?replicaSet=rs0&fl.collection=prod.fencelock";
 
         private final String url = Database.serverUrl("mongodb");
         private MongoDatabase shop;
