@@ -49,7 +49,8 @@ def atomic(
         lock: A lock, a reentrant lock, the result of ``lock_all``, or a lease that you hold.
         using: The alias of the database, by default ``"default"``.
         timeout: The limit in seconds for entering the block, by default that of the lock. None
-            works as in ``Lock.transaction``. Django's pool keeps its own limit.
+            works as in ``Lock.transaction``, so it means 30 s inside another ``atomic``. Django's
+            pool keeps its own limit.
         evict_stale: Ends the database session of an earlier holder that has lost the lock.
 
     Raises the errors of ``Lock.transaction``, and Unfenced if the body has caught the error of a

@@ -222,7 +222,7 @@ class DriverTarget(Target):
     def __init__(self, given: Any, is_async: bool) -> None:
         super().__init__(given)
         self.is_async = is_async
-        self.may_hold_rows = not self.is_pool and driver_status(given) != "idle"
+        self.may_join = not self.is_pool and driver_status(given) != "idle"
 
     async def _must_join(self, block: Block, connection: DriverConnection) -> bool:
         return await connection.must_join(block)

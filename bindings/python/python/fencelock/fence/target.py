@@ -26,8 +26,8 @@ class Target:
     """True if this block began the transaction, so that a rollback undoes no earlier work."""
     has_savepoints = False
     """True if ``roll_back`` can undo a nested block alone."""
-    may_hold_rows = False
-    """True if an open transaction may hold fence rows that ``uncommitted`` doesn't know."""
+    may_join = False
+    """True if a transaction is already open, or if the driver can't rule that out."""
 
     def __init__(self, given: Any) -> None:
         self.identity = given
