@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import * as fencelock from '../index.mjs'
-import { test } from './support.mjs'
+import { backendUrl, HANG_TIMEOUT, test, uniqueName, waitUntil } from './support.mjs'
 
 const { connect, InvalidArgumentError } = fencelock
 
@@ -48,6 +48,59 @@ test('g10 an argument of a wrong type is rejected, whatever it is', async () => 
 test('g10 several names in lock point to lockAll', async () => {
   const client = await connect('memory:')
   assert.throws(() => client.lock(['a', 'b']), invalid('not an array', '`lockAll`'))
+  await client.close()
+})
+
+/** Makes objects whose option isn't a property of their own. */
+const INDIRECT = {
+  inherited: (key, value) => Object.create({ [key]: value }),
+  'a getter of a class': (key, value) => {
+    class Settings {
+      #value = value
+      get [key]() {
+        return this.#value
+      }
+    }
+    return new Settings()
+  },
+}
+
+for (const [kind, option] of Object.entries(INDIRECT)) {
+  test(`g1 a prefix that is ${kind} takes effect`, async (t) => {
+    const [url, name] = [backendUrl(t, 'redis'), uniqueName()]
+    const holder = await connect(url, { prefix: 'shop:' })
+    const rival = await connect(url, option('prefix', 'shop:'))
+    await holder.lock(name).using(async () => {
+      assert.equal(await rival.lock(name).tryAcquire(), null)
+    })
+    await Promise.all([holder.close(), rival.close()])
+  })
+
+  test(`a maxHold that is ${kind} takes effect`, async () => {
+    const client = await connect('memory:')
+    const lease = await client.lock('a', option('maxHold', 100)).acquire()
+    await waitUntil(() => !lease.held)
+    await client.close()
+  })
+
+  test(`a timeout that is ${kind} is checked, and takes effect`, async () => {
+    const client = await connect('memory:')
+    const lock = client.lock('a', { timeout: HANG_TIMEOUT })
+    await lock.using(async () => {
+      await assert.rejects(lock.acquire(option('timeout', 7)), /not acquired within 7 ms/)
+      await assert.rejects(lock.acquire(option('timeout', '7')), invalid('timeout', 'number'))
+    })
+    await client.close()
+  })
+}
+
+test('g10 a signal in place of the options is rejected', async () => {
+  const client = await connect('memory:')
+  const lock = client.lock('a')
+  const { signal } = new AbortController()
+  await assert.rejects(lock.acquire(signal), invalid('{ signal }'))
+  await assert.rejects(lock.using(assert.fail, signal), invalid('{ signal }'))
+  await assert.rejects(lock.transaction({}, assert.fail, signal), invalid('{ signal }'))
   await client.close()
 })
 
