@@ -118,7 +118,10 @@ impl Entry {
         let reason = "the transaction of an earlier holder is still open in";
         self.timeout(&match session {
             Some(id) if self.options.evict_stale => format!("{reason} database session {id}"),
-            Some(id) => format!("{reason} database session {id}. End it, or set `evict_stale`"),
+            Some(id) => format!(
+                "{reason} database session {id}. Retry later, and only end that session or set \
+                 `evict_stale` if its transaction is stuck"
+            ),
             None => format!("{reason} the database"),
         })
     }

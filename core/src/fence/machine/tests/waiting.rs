@@ -90,7 +90,8 @@ fn the_timeout_names_the_session_that_blocks() {
     for (dialect, _) in EVICTIONS {
         let result =
             Script::for_lock(dialect, timeout(1_000)).block_by(1_000, 40).enter(Start::Own);
-        assert_fails(result, ErrorKind::Timeout, "session 9. End it, or set `evict_stale`");
+        let advice = "session 9. Retry later, and only end that session or set `evict_stale` if";
+        assert_fails(result, ErrorKind::Timeout, advice);
     }
     for dialect in [Sqlite, Mongodb] {
         let result = Script::for_lock(dialect, timeout(1_000)).block(1_000).enter(Start::Own);

@@ -135,6 +135,7 @@ class FootprintTest {
             assertThat(output).doesNotContain("joins");
             shop.transactional(() -> shop.plain(1, shop::sell) + shop.plain(2, shop::sell));
             assertThat(output).containsOnlyOnce("Shop.plain(long, Callable) joins an open transaction");
+            assertThat(output).contains("can deadlock", "in every caller");
         }
     }
 }
