@@ -76,6 +76,13 @@ CLAIMS = [
         "Leader election",
         "Leader election",
     ),
+    Claim(
+        "core/docs/operate.md",
+        ["sh"],
+        "tests/e2e/docs/test_operating.py",
+        "Break a lock",
+        "Break a lock",
+    ),
     Claim("core/docs/deploy.md", ["python"], "tests/e2e/docs/test_python_events.py", "deploy.md"),
     Claim(
         "core/docs/testing.md",

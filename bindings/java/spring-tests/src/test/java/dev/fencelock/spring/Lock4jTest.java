@@ -1,5 +1,6 @@
 package dev.fencelock.spring;
 
+import static java.util.Arrays.asList;
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
 import static org.junit.jupiter.api.Assertions.assertThrows;
@@ -17,11 +18,16 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Map;
 import java.util.UUID;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
+import java.util.concurrent.locks.LockSupport;
+import java.util.function.BiConsumer;
+import java.util.function.Consumer;
 import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Tag;
@@ -30,6 +36,7 @@ import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.data.redis.core.StringRedisTemplate;
+import org.springframework.transaction.annotation.Transactional;
 
 /** Runs the migration guide's executor in the real lock4j, next to lock4j's own executor for Redis. */
 @Tag("slow")
@@ -58,6 +65,30 @@ class Lock4jTest {
         @Lock4j(name = "job", keys = "#id")
         @Locked("job/#{#id}")
         public void underBothLocks(String id) {}
+    }
+
+    /** The methods of the guide's rollout for an old lock inside a transaction. */
+    public static class Carts {
+        @Transactional
+        public void checkout(Runnable body) {
+            body.run();
+        }
+
+        @Locked("item/#{#ids}")
+        @Transactional
+        public void lockedCheckout(List<String> ids, Runnable body) {
+            body.run();
+        }
+
+        @Lock4j(name = "item", keys = "#id", acquireTimeout = 20_000)
+        public void underOldLock(String id, Runnable body) {
+            body.run();
+        }
+
+        @Locked("item/#{#id}")
+        public void underNewLock(String id, Runnable body) {
+            body.run();
+        }
     }
 
     @BeforeAll
@@ -101,6 +132,50 @@ class Lock4jTest {
         }
         assertThat(calls).map(CompletableFuture::join).containsOnlyNulls();
         assertThat(counter).hasValue(40);
+    }
+
+    /** Counts items as a deployment does, where 0 is the old code. A single item gets no transaction. */
+    private static void count(Carts carts, int deployment, List<String> ids, Consumer<String> increment) {
+        BiConsumer<String, Runnable> inner = deployment < 2 ? carts::underOldLock : carts::underNewLock;
+        Runnable body = () -> ids.forEach(item -> inner.accept(item, () -> increment.accept(item)));
+        if (ids.size() == 1 && deployment == 0) {
+            body.run();
+        } else if (ids.size() == 1) {
+            carts.underNewLock(ids.get(0), body);
+        } else if (deployment == 0) {
+            carts.checkout(body);
+        } else {
+            carts.lockedCheckout(ids, body);
+        }
+    }
+
+    @ParameterizedTest
+    @ValueSource(ints = {1, 2})
+    void g1WithAnOldLockInsideATransactionEachDeploymentRunsNextToTheLast(int deployment) throws Exception {
+        assertThat(Release.section("README.md", "Two deployments", "An old lock inside a transaction"))
+                .contains("@Locked(\"item/#{#ids}\")", "@Locked(\"item/#{#id}\")");
+        Map<String, Integer> counters = new ConcurrentHashMap<>();
+        Consumer<String> increment = item -> {
+            int read = counters.getOrDefault(item, 0);
+            LockSupport.parkNanos(TimeUnit.MILLISECONDS.toNanos(10));
+            counters.put(item, read + 1);
+        };
+        String a = id + "a", b = id + "b";
+        try (Database database = new Database("h2");
+                App app = release.start(
+                        app().with(App.JDBC).beans(Carts.class),
+                        "spring.datasource.url=" + database.url,
+                        "lock4j.primary-executor=" + RedisTemplateLockExecutor.class.getName())) {
+            List<CompletableFuture<Throwable>> calls = new ArrayList<>();
+            for (int i = 0; i < 10; i++) {
+                int version = deployment - i % 2;
+                for (List<String> ids : asList(asList(a, b), asList(b, a), asList(a))) {
+                    calls.add(Race.spawn(() -> count(app.bean(Carts.class), version, ids, increment)));
+                }
+            }
+            assertThat(calls).map(CompletableFuture::join).containsOnlyNulls();
+            assertThat(counters).containsEntry(a, 30).containsEntry(b, 20);
+        }
     }
 
     @Test
