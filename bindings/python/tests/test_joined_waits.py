@@ -71,6 +71,7 @@ async def buy_async(url: URL, form: str, cart: Cart, after_item: Callable[[], ob
             target = await request.enter_async_context(AsyncSession(target))
         if form == "session":
             await request.enter_async_context(target.begin())
+            await target.connection()  # or a slow connect would count towards the short limit
         if form == "connection":
             target = await request.enter_async_context(target.begin())
         for row, lock in cart.items():
