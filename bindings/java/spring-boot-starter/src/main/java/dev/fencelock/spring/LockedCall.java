@@ -194,8 +194,8 @@ final class LockedCall {
     private <T, E extends Throwable> T runJoined(Work<T, E> body) throws E {
         if (!isReentry) {
             warnings.warnOnce("joins an open transaction, whose earlier reads and snapshot may be older than the lock."
-                    + " The lock also lasts until the commit, so it can deadlock with other locks or rows."
-                    + " Lock all names where the transaction begins, in every caller");
+                    + " Unless it is shared, the lock lasts until the commit, so it can deadlock with other locks"
+                    + " or rows. Lock all names where the transaction begins, in every caller");
         }
         if (settings.isShared) {
             // A reader has no write to protect, and its caller may need the exclusive lock next.
