@@ -34,8 +34,7 @@ fn run_usage() -> Finished {
 #[ignore = "needs a server: make test-cli"]
 fn usage_runs_as_written() {
     let finished = run_usage();
-    // Only the last command fails, because it finds no lease to break.
-    finished.assert_failed(1, "is free");
+    assert_eq!(finished.code(), 0, "{finished:?}");
     assert_eq!(finished.output.matches("working\n").count(), 3, "{finished:?}");
     let token = finished.output.lines().find_map(|line| line.strip_prefix("working as number "));
     assert!(token.is_some_and(|token| token.parse::<NonZeroU64>().is_ok()), "{finished:?}");
