@@ -147,6 +147,46 @@ asyncio.run(work())
     run(code, fork_url, name)
 
 
+@pytest.mark.skipif(sys.platform == "darwin", reason="a child doesn't inherit the loop's kqueue")
+def test_g9_a_child_on_its_parents_event_loop_gets_an_error_and_keeps_no_lock(
+    fork_url: str, name: str
+) -> None:
+    code = """
+import signal
+
+async def block():
+    async with lock:
+        pass
+
+async def block_of_a_lease():
+    async with lock.acquire():
+        pass
+
+async def release():
+    await lock.acquire().release_async()
+
+def release_from_outside_the_loop():
+    return lock.acquire().release_async()
+
+loop = asyncio.new_event_loop()
+for work in block, block_of_a_lease, release, release_from_outside_the_loop:
+    loop.run_until_complete(block())
+    pid = os.fork()
+    if pid == 0:
+        signal.alarm(20)  # ends a child that hangs
+        try:
+            loop.run_until_complete(work())
+        except fencelock.Unsupported as error:
+            assert "asyncio.run" in str(error), error
+            asyncio.run(block())  # this would wait for a lease that was left behind
+            os._exit(0)
+        os._exit(1)
+    assert_child_succeeds(pid)
+loop.close()
+"""
+    run(code, fork_url, name)
+
+
 def test_g9_the_parents_client_and_locks_work_in_the_child(fork_url: str, name: str) -> None:
     code = """
 rlock = client.rlock(name + "/r")
