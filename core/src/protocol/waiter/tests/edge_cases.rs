@@ -176,3 +176,46 @@ fn a_local_waiter_reports_its_own_wait_but_keeps_the_error_of_a_backend() {
         assert!(check.unwrap_err().to_string().contains(text), "{text}");
     }
 }
+
+/// Returns a wait whose first grant came after its ttl, and which has sent a second attempt.
+fn after_expired_grant(timeout: Option<u64>, mode: AcquireMode) -> WaitMachine {
+    let config = WaitConfig { ttl: ms(1_000), ..config(timeout.map(ms)) };
+    let mut wait = started(config, mode, 0.0);
+    assert!(matches!(wait.handle(granted(1, Validity::FullTtl), at(1_500)), Action::Restart));
+    let action = wait.handle(Event::Started { jitter: 0.0 }, at(1_500));
+    assert!(matches!(action, Action::Wait(Some(_), _)), "{action:?}");
+    wait
+}
+
+#[test]
+fn g4_a_call_without_time_does_not_report_its_expired_grant_as_another_holder() {
+    for (timeout, mode, reply) in [
+        (0, AcquireMode::Try, Event::Reply(Ok(AcquireReply::Busy))),
+        (1_000, AcquireMode::Enqueue, queued()),
+        (1_000, AcquireMode::Enqueue, Event::Reply(Ok(AcquireReply::Full))),
+    ] {
+        let action = after_expired_grant(Some(timeout), mode).handle(reply, at(1_510));
+        let Action::Fail(error) = action else { panic!("{action:?}") };
+        assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
+        assert!(error.to_string().starts_with("lock \"a\": the lease expired before"), "{error}");
+    }
+}
+
+#[test]
+fn g4_a_try_gets_the_lock_with_its_second_attempt_after_an_expired_grant() {
+    let mut wait = after_expired_grant(Some(0), AcquireMode::Try);
+    assert!(matches!(wait.handle(granted(2, Validity::FullTtl), at(1_510)), Action::Hold(_)));
+}
+
+#[test]
+fn g4_a_call_with_time_left_believes_the_replies_after_an_expired_grant() {
+    let mut wait = after_expired_grant(Some(5_000), AcquireMode::Enqueue);
+    assert!(matches!(wait.handle(queued(), at(1_510)), Action::Wait(None, _)));
+    wait.handle(push(), at(4_990));
+    let Action::Fail(error) = wait.handle(queued(), at(5_000)) else { panic!("no timeout") };
+    assert_eq!(error.kind(), ErrorKind::Timeout, "{error}");
+
+    // A resume has no timeout, and `Busy` tells it that the detached lease has ended.
+    let mut resume = after_expired_grant(None, AcquireMode::Enqueue);
+    assert!(matches!(resume.handle(Event::Reply(Ok(AcquireReply::Busy)), at(1_510)), Action::Busy));
+}
