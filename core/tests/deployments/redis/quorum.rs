@@ -147,6 +147,23 @@ async fn the_doctor_and_errors_name_servers_that_give_no_votes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_doctor_names_a_server_that_rejects_writes_and_harms_no_lease() {
+    let quorum = Quorum::start(3);
+    let (client, server) = (quorum.client().await, &quorum.servers[0]);
+    let lease = lock(&client, "a", TTL).acquire().await.unwrap();
+    let outage = || async { client.guarantees().await.unwrap().remove(0) };
+    for (setting, reason) in [("maxmemory", "memory"), ("min-replicas-to-write", "replicas")] {
+        server.query::<()>(&["CONFIG", "SET", setting, "1"]);
+        let found = outage().await;
+        assert_eq!(found.safety, Safety::Risk, "{found:?}");
+        assert!(found.text.contains(&server.host()) && found.text.contains(reason), "{found:?}");
+        server.query::<()>(&["CONFIG", "SET", setting, "0"]);
+        assert_eq!(outage().await.safety, Safety::Safe);
+    }
+    lease.release().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn g10_the_minimum_permissions_work_on_a_quorum() {
     let page = include_str!("../../../docs/backends/redis.md");
     let user = page.lines().find(|line| line.starts_with("ACL SETUSER fencelock on >")).unwrap();
