@@ -14,19 +14,34 @@ pub struct CertificateAuthority {
 impl CertificateAuthority {
     /// Creates an authority with this common name.
     pub fn new(name: &str) -> Self {
-        let dir = tempfile::tempdir().unwrap();
         let mut params = CertificateParams::new(Vec::<String>::new()).unwrap();
         params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        Self::with_params(params)
+    }
+
+    /// Signs with a host's own certificate, which has no `basicConstraints`.
+    pub fn of_host(host: &str) -> Self {
+        Self::with_params(CertificateParams::new([host.to_owned()]).unwrap())
+    }
+
+    fn with_params(params: CertificateParams) -> Self {
+        let dir = tempfile::tempdir().unwrap();
         let key = KeyPair::generate().unwrap();
         let certificate = params.self_signed(&key).unwrap();
         std::fs::write(dir.path().join("ca.pem"), certificate.pem()).unwrap();
+        std::fs::write(dir.path().join("ca-key.pem"), key.serialize_pem()).unwrap();
         CertificateAuthority { dir, issuer: Issuer::new(params, key) }
     }
 
     /// Returns the PEM file of the authority's own certificate.
     pub fn ca_file(&self) -> PathBuf {
         self.dir.path().join("ca.pem")
+    }
+
+    /// Returns the PEM file of the authority's own key.
+    pub fn key_file(&self) -> PathBuf {
+        self.dir.path().join("ca-key.pem")
     }
 
     /// Issues a certificate for a host, and returns the PEM files of the certificate and its key.

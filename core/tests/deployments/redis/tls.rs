@@ -180,6 +180,17 @@ async fn a_certificate_in_tls_ca_is_trusted_for_its_own_host_until_it_expires() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_servers_certificate_in_tls_ca_cannot_sign_for_another_host() {
+    let host = CertificateAuthority::of_host("localhost");
+    let trusting = || ClientOptions::new().tls_ca(host.ca_file());
+    let (_own, port) = start(&host.ca_file(), &(host.ca_file(), host.key_file()), "no");
+    Client::connect_with(&format!("rediss://localhost:{port}/"), trusting()).await.unwrap();
+    let (_other, port) = start(&host.ca_file(), &host.sign("other", "127.0.0.1", 2100), "no");
+    let (code, text) = expect_rejected(&format!("rediss://127.0.0.1:{port}/"), trusting()).await;
+    assert!(code == "AUTH_FAILED" && text.contains("CA:TRUE"), "{text}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_common_name_counts_only_without_alternative_names() {
     let authority = CertificateAuthority::new("trusted");
     for (name, alternative, is_accepted) in
