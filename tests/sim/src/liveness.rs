@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::executor::{Process, Time};
-use crate::outages::SLOW_GRANT;
+use crate::outages::{RETRY_LIMIT, SLOW_GRANT};
 use crate::plan::Topology;
 use crate::turns;
 use crate::workload::{Call, CallKind, FOREVER, Outcome};
@@ -153,13 +153,25 @@ impl Phase<'_> {
             let cooldown = self.rivals(call).filter(is_hit).map(|other| other.min_hold).max();
             let blocked = expiry.max(cooldown.unwrap_or_default());
             occupations.push((outage.start, outage.end + blocked + AFTER_OUTAGE));
-            // With `replicas`, releases have their own connection, which can stay silent for longer
-            // than the one that has brought the grant.
+            // A cancelled call may have got its grant just before the outage. If the outage outlasts
+            // the retries of its withdrawal, that lease stays for its ttl (G7).
+            let is_left = |other: &&Call| {
+                other.outcome == Outcome::Abandoned
+                    && (other.began..other.ended + self.prompt).contains(&outage.start)
+                    && !outage.ends_well_before(other.ended + RETRY_LIMIT)
+            };
+            let left = self.rivals(call).filter(is_left);
+            occupations.extend(left.map(|other| (outage.start, outage.start + other.ttl)));
+            // With `replicas`, acquires and releases have their own connections, and each can stay
+            // silent for longer than the other.
             if plan.waits_for_replica || plan.has_auto_replicas {
                 let late = self.rivals(call).filter(|other| outage.may_be_silent_at(other.ended));
                 occupations.extend(
                     late.map(|other| (other.ended, other.ended + LOST_REQUEST + other.min_hold)),
                 );
+                if outage.may_be_silent_at(call.began) {
+                    occupations.push((call.began, call.began + LOST_REQUEST));
+                }
             }
         }
         occupations.sort_unstable();

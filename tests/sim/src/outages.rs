@@ -82,7 +82,7 @@ impl Outage {
     }
 
     /// Returns true if a call has time to give up a request, to pause and to retry before `limit`.
-    fn ends_well_before(&self, limit: Time) -> bool {
+    pub(crate) fn ends_well_before(&self, limit: Time) -> bool {
         let is_silent = matches!(self.kind, Kind::Cut | Kind::Failover);
         let backoff = (self.end - self.start + MAX_BACKOFF / 4).min(MAX_BACKOFF);
         self.end + REQUEST_TIMEOUT * is_silent.into() + backoff < limit

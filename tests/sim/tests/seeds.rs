@@ -51,6 +51,13 @@ fn each_topology_keeps_its_promises_with_more_seeds_slow() {
     }
 }
 
+/// An outage outlasts a withdrawal, and a new acquire meets a silent connection.
+#[test]
+fn the_check_of_handovers_allows_the_rare_delays_that_the_promises_allow() {
+    run(4_449_000_003_534);
+    run(4_449_000_002_878);
+}
+
 #[test]
 fn a_seed_repeats_its_history_on_any_thread_and_in_any_order() {
     // Each topology has one short history here.
