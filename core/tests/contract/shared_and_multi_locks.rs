@@ -27,6 +27,7 @@ on_each_backend!(
     g4_100_readers_behind_a_writer_are_granted_together_slow,
     #[ignore = "slow: make test-core"]
     g5_locks_over_overlapping_names_never_deadlock_slow,
+    g5_a_lock_over_several_names_never_deadlocks_with_locks_nested_in_sorted_order,
 );
 unless_simulated!(
     #[ignore = "slow: make test-core"]
@@ -292,4 +293,22 @@ async fn g5_locks_over_overlapping_names_never_deadlock_slow(fixture: Fixture) {
     last.release().await.unwrap();
     expect_soon("the one before", waiting).await.unwrap().release().await.unwrap();
     expect_soon("both names", all).await.unwrap().release().await.unwrap();
+}
+
+async fn g5_a_lock_over_several_names_never_deadlocks_with_locks_nested_in_sorted_order(
+    fixture: Fixture,
+) {
+    let (nesting, other) = (fixture.client().await, fixture.client().await);
+    let outer = nesting.lock("order/1").unwrap().acquire().await.unwrap();
+    let both = other.lock_all(["user/1", "order/1"]).unwrap();
+    let both = tokio::spawn(async move { both.acquire().await.unwrap() });
+    // In the listed order, the lock would have taken the user before it waits for the order.
+    wait_until("the wait for the order", || async {
+        !nesting.inspect("order/1").await.unwrap().queue.is_empty()
+    })
+    .await;
+    let inner = nesting.lock("user/1").unwrap().try_acquire().await.unwrap();
+    inner.expect("the user is free").release().await.unwrap();
+    outer.release().await.unwrap();
+    expect_soon("both names", both).await.unwrap().release().await.unwrap();
 }
