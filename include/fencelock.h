@@ -296,7 +296,8 @@ const char *fencelock_version(void);
 fencelock_code fencelock_error_code(const fencelock_error *err);
 
 /**
- * Returns one line that names the lock, the failure and the fix. It never contains passwords.
+ * Returns one line that names the lock, the failure and the fix. It hides the password of your
+ * URL, unless you pass that URL as another argument.
  *
  * @param err Any error.
  * @return UTF-8, valid until the error is freed; "" for NULL or a freed error.
@@ -535,7 +536,7 @@ void fencelock_lock_options_set_max_hold_ms(fencelock_lock_options *options, int
 /**
  * Sets the shortest time that the lock stays taken, counted from the acquire, so that a short job
  * that all your machines start at the same time runs only once. An earlier release still returns
- * at once.
+ * at once. It only applies after a release, so keep max_hold above it.
  *
  * @param min_hold_ms Milliseconds; default 0, allowed up to 86400000 (24 h).
  */
@@ -562,7 +563,7 @@ void fencelock_lock_options_set_shared(fencelock_lock_options *options, bool sha
  * If all callers of an exclusive lock are fair, a client's next caller waits for the holder and at
  * most two more callers of each other client, which isn't FIFO across clients. By default, clients
  * take turns, which is faster under contention: a release passes the lock to this client's next
- * waiter, for up to 16 callers or 100 ms, so no waiter starves.
+ * waiter, for up to 16 callers or 100 ms.
  *
  * @param fair Default false. Readers, semaphores, and locks with min_hold or without renewals are
  * always fair, as are all locks on file: and memory:.

@@ -121,7 +121,8 @@ pub extern "C" fn fencelock_error_code(err: *const fencelock_error) -> fencelock
     value_or(FENCELOCK_INVALID_ARGUMENT, || Ok(pointer::get(err)?.code))
 }
 
-/// Returns one line that names the lock, the failure and the fix. It never contains passwords.
+/// Returns one line that names the lock, the failure and the fix. It hides the password of your
+/// URL, unless you pass that URL as another argument.
 ///
 /// @param err Any error.
 /// @return UTF-8, valid until the error is freed; "" for NULL or a freed error.

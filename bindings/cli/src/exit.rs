@@ -34,8 +34,8 @@ pub(crate) const RUN_EXIT_CODES: &[(&str, &str)] = &[
 pub(crate) const COMMON_EXIT_CODES: &[(&str, &str)] = &[
     (
         "1",
-        "the lock is held: with -n, or after -w SECS (-E sets another code); break: the lock was \
-         free; doctor: there is a risk",
+        "the lock is held: with -n, or after -w SECS (-E sets another code); break: nothing was \
+         broken; doctor: there is a risk",
     ),
     ("64", "invalid option, lock name or URL"),
     ("65", "the lock's key contains other data, which fencelock left untouched"),

@@ -145,7 +145,8 @@ pub(crate) struct Run {
     pub(crate) max_hold: Option<Duration>,
 
     /// Keep the lock for at least this long after acquiring it, so that a job that all hosts start
-    /// at the same time runs only once, even if it is short or fails
+    /// at the same time runs only once, even if it is short or fails. It only applies after a
+    /// release, and not after a crash
     #[arg(long, value_name = "TIME", value_parser = time::parse, allow_hyphen_values = true)]
     min_hold: Option<Duration>,
 
@@ -246,7 +247,8 @@ pub(crate) struct Break {
     /// Name of the lock
     pub(crate) name: String,
 
-    /// Break the lock without asking
+    /// Break the lease of any holder without asking, even that of a healthy successor. Prefer the
+    /// question on a terminal
     #[arg(short, long)]
     pub(crate) yes: bool,
 

@@ -84,9 +84,8 @@ export interface LockOptions {
   maxHold?: number
   /**
    * The shortest time for which the lock stays taken after the acquire: up to 24 h. An earlier
-   * release still returns at once.
-   *
-   * Use it for a short job that all servers start at the same time, but only one should run.
+   * release still returns at once. Use it for a short job that only one of your servers should run.
+   * It only applies after a release, so keep `maxHold` above it.
    */
   minHold?: number
   /**
@@ -103,8 +102,8 @@ export interface LockOptions {
    * exclusive lock are fair, a client's next caller waits for the holder and at most two more
    * callers of each other client, which isn't FIFO across clients. By default, clients take turns,
    * which is faster under contention: a release passes the lock to this client's next waiter, for
-   * up to 16 callers or 100 ms, so no waiter starves. Readers, semaphores, and locks with `minHold`
-   * or without renewals are always fair, as are all locks on `file:` and `memory:`.
+   * up to 16 callers or 100 ms. Readers, semaphores, and locks with `minHold` or without renewals
+   * are always fair, as are all locks on `file:` and `memory:`.
    */
   fair?: boolean
   /** A short text that `inspect` shows; default: host, process id, language. */
@@ -509,8 +508,8 @@ export type ErrorCode =
   | 'INTERNAL'
 
 /**
- * The base of all errors of this package. The message is one line that names the lock and the fix,
- * and never contains a password.
+ * The base of all errors of this package. The message is one line that names the lock and the fix.
+ * It hides the password of your URL, unless you pass that URL as another argument.
  */
 export class FencelockError extends Error {
   /** The stable code of the error, for programs. */

@@ -84,7 +84,7 @@ on_each_backend! {
         fixture.run(&["break", "--yes", &name]).assert_failed(1, "is free");
         let holder = fixture.hold(&name, &[]);
         let owner = fixture.inspect(&name)["owner"].clone();
-        fixture.run(&["break", &name]).assert_failed(64, "--yes");
+        fixture.run(&["break", &name]).assert_failed(64, "run this on a terminal, because --yes");
         assert_eq!(fixture.inspect(&name)["owner"], owner);
         let broken = fixture.run(&["break", "-y", "--json", &name]);
         assert_eq!(broken.code(), 0, "{broken:?}");

@@ -145,9 +145,9 @@ impl Entry {
             ),
             Failure::Ended => self.fail(
                 ErrorKind::Unfenced,
-                "a commit, a rollback or a deadlock ended the fenced transaction inside the \
-                 block. Earlier writes may have been committed, so check before you retry. Leave \
-                 the commit and the rollback to the block",
+                "a commit, a rollback, a close or a deadlock ended the fenced transaction inside \
+                 the block. Earlier writes may have been committed, so check before you retry. \
+                 Leave the commit and the rollback to the block",
             ),
             Failure::ReadOnly => self.fail(
                 ErrorKind::Unfenced,

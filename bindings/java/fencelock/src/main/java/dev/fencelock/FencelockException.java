@@ -2,7 +2,8 @@ package dev.fencelock;
 
 /**
  * The base class of all fencelock errors. Each has a stable code, and a one-line message that names
- * the lock, suggests a fix, and never contains a password.
+ * the lock and suggests a fix. It hides the password of your URL, unless you pass that URL as another
+ * argument.
  */
 public abstract class FencelockException extends RuntimeException {
     private static final long serialVersionUID = 1L;

@@ -203,7 +203,7 @@ class MongoTest {
         };
         assertThatThrownBy(() -> inTransaction(outer))
                 .isInstanceOf(InvalidArgumentException.class)
-                .hasMessageContaining("REQUIRES_NEW");
+                .hasMessageContainingAll("REQUIRES_NEW", "can empty your pool");
         assertEquals(0, shop.sold());
     }
 

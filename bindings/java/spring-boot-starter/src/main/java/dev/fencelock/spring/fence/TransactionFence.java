@@ -145,7 +145,8 @@ public final class TransactionFence {
             fence.checkJoin(bound.session);
         } catch (InvalidArgumentException snapshot) {
             throw new InvalidArgumentException(snapshot.getMessage()
-                    + ". In Spring, put all names on the method that begins the transaction," + " or use REQUIRES_NEW");
+                    + ". In Spring, put all names on the method that begins the transaction."
+                    + " REQUIRES_NEW works too, but needs a second connection, so it can empty your pool");
         }
     }
 
