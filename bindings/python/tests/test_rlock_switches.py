@@ -17,10 +17,19 @@ from typing import Any
 import pytest
 
 import fencelock
-from fencelock import Client, InvalidArgument, Lease, Lock, LockTimeout, _hold, _holders, _owned
+from fencelock import (
+    Client,
+    InvalidArgument,
+    Lease,
+    Lock,
+    LockTimeout,
+    _hold,
+    _lease_lookup,
+    _owner_record,
+)
 from support import HANG_TIMEOUT, RedisServer, wait_until
 
-TRACED_FILES = {module.__file__ for module in (_hold, _holders, _owned)}
+TRACED_FILES = {module.__file__ for module in (_hold, _lease_lookup, _owner_record)}
 
 
 @pytest.fixture

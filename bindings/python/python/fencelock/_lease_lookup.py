@@ -9,45 +9,53 @@ from ._errors import InvalidArgument, NotOwner
 from ._exit_guard import running_generator
 from ._hold import Hold
 from ._lease import Lease
-from ._owned import Owned, Owners
+from ._owner_record import OwnerRecord, RecordsByOwner
 
 
-class Holders:
+class LeaseLookup:
     """The tasks and threads that hold a lock through one lock object, with their leases.
 
-    Reentrant locks pass their client's table as ``holds``, so that two objects of one name agree.
+    Reentrant locks pass their client's table as ``rlock_records``, so that two objects of one name
+    agree.
     """
 
     def __init__(
-        self, client: _native.Client, name: str, limit: float, renews: bool, holds: Owners | None
+        self,
+        client: _native.Client,
+        name: str,
+        limit: float,
+        renews: bool,
+        rlock_records: RecordsByOwner | None,
     ) -> None:
         self.name = name
         self._client = client
         self._limit = limit
         self._renews = renews
-        self._is_reentrant = holds is not None
-        self._owners: Owners = WeakKeyDictionary() if holds is None else holds
+        self._is_reentrant = rlock_records is not None
+        self._records: RecordsByOwner = (
+            WeakKeyDictionary() if rlock_records is None else rlock_records
+        )
 
     def add(self, owner: object, native: _native.Lease) -> Lease:
         """Records a new lease of the owner, and forgets the owner's leases that have ended."""
-        owned = self._owners.get(owner) or self._owners.setdefault(owner, Owned())
-        owned.forget_free_names()
+        record = self._records.get(owner) or self._records.setdefault(owner, OwnerRecord())
+        record.forget_free_names()
         latest = self.latest_hold(owner)
         # The outer code of a reentrant lock must still get LockLost when it releases.
         lost = latest._open_holds() if latest and latest._is_lost() else []
-        kept = [old for old in owned.leases.get(self.name, ()) if old._native.held or old in lost]
+        kept = [old for old in record.leases.get(self.name, ()) if old._native.held or old in lost]
         if self._is_reentrant:
-            lease: Lease = Hold(native, self._client, self._limit, owner, owned)
+            lease: Lease = Hold(native, self._client, self._limit, owner, record)
         else:
             lease = Lease(native, self._client, self._limit)
-        self._return_to_block(lease, owner, owned)
-        owned.leases[self.name] = [*kept, lease]
+        self._return_to_block(lease, owner, record)
+        record.leases[self.name] = [*kept, lease]
         return lease
 
     def unreleased(self, owner: object) -> list[Lease]:
         """Returns the leases that the owner has yet to release, oldest first."""
-        owned = self._owners.get(owner)
-        return owned.unreleased(self.name) if owned else []
+        record = self._records.get(owner)
+        return record.unreleased(self.name) if record else []
 
     def begin_release(self, owner: object) -> Lease:
         """Returns the lease that ``lock.release()`` ends, and notes the call in its block."""
@@ -60,7 +68,7 @@ class Holders:
             )
         if (block := leases[-1]._block) and block.awaits_lock_exit:
             block.released_in = self.name, running_generator()
-            self._owners[owner].note_released(block)
+            self._records[owner].note_released(block)
         return leases[-1]
 
     # Reentrancy.
@@ -86,8 +94,8 @@ class Holders:
                 outer._check_may_replace()
             return None
         try:
-            hold = Hold(outer._native, self._client, outer._limit, owner, outer._owned)
-            outer._owned.leases.setdefault(self.name, []).append(hold)
+            hold = Hold(outer._native, self._client, outer._limit, owner, outer._record)
+            outer._record.leases.setdefault(self.name, []).append(hold)
             # Another thread first marks or removes the outer hold, and then looks for others. So
             # either that thread sees the new hold, or these tests see that the lease may be ending.
             if outer._is_detaching:
@@ -95,8 +103,8 @@ class Holders:
                     f'lock "{self.name}": this task or thread holds it, and that lease is being '
                     "detached. Wait for the end of `detach` before you acquire again"
                 )
-            if outer in outer._owned.leases.get(self.name, ()):
-                self._return_to_block(hold, owner, outer._owned)
+            if outer in outer._record.leases.get(self.name, ()):
+                self._return_to_block(hold, owner, outer._record)
                 return hold
             hold._release_if_held()
         except BaseException:  # also from a signal handler
@@ -122,13 +130,13 @@ class Holders:
 
     # Blocks whose body releases and acquires again.
 
-    def _return_to_block(self, lease: Lease, owner: object, owned: Owned) -> None:
+    def _return_to_block(self, lease: Lease, owner: object, record: OwnerRecord) -> None:
         """Gives a new lease to the block whose body has released, as ``Condition.wait`` does.
 
         Both calls must come from the same generator, if any, because the thread serves other
         callers between its steps. A lease that then gets its own block leaves this one.
         """
-        for block in reversed(owned.released_blocks):
+        for block in reversed(record.released_blocks):
             assert block.released_in is not None
             name, generator = block.released_in
             if name != self.name or not block.awaits_lock_exit or self.lease_of(block, owner):
