@@ -167,19 +167,20 @@ def test_g12_either_the_owner_enters_again_or_another_thread_detaches(client: Cl
             assert_ends_with(lock, inner, given)
 
 
-def test_g12_entering_during_a_slow_detach_fails_until_that_detach_has_failed(
+def test_g12_entering_during_slow_detaches_fails_until_all_of_them_have_failed(
     own_redis: RedisServer,
 ) -> None:
     async def main(lock: Lock) -> None:
         async with lock as lease:
             with own_redis.frozen():
-                detaching = asyncio.ensure_future(lease.detach_async())
+                detaches = [asyncio.ensure_future(lease.detach_async()) for _ in range(2)]
                 await asyncio.sleep(0)
-                assert await lock.try_acquire_async() is None
-                with pytest.raises(InvalidArgument, match="being detached"):
-                    await lock.acquire_async()
-                detaching.cancel()
-                await asyncio.wait([detaching])
+                for detach in detaches:
+                    assert await lock.try_acquire_async() is None
+                    with pytest.raises(InvalidArgument, match="being detached"):
+                        await lock.acquire_async()
+                    detach.cancel()
+                    await asyncio.wait([detach])
                 async with lock as inner:
                     assert inner.held
 

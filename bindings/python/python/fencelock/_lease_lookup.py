@@ -98,7 +98,7 @@ class LeaseLookup:
             outer._record.leases.setdefault(self.name, []).append(hold)
             # Another thread first marks or removes the outer hold, and then looks for others. So
             # either that thread sees the new hold, or these tests see that the lease may be ending.
-            if outer._is_detaching:
+            if outer._running_detaches:
                 raise InvalidArgument(
                     f'lock "{self.name}": this task or thread holds it, and that lease is being '
                     "detached. Wait for the end of `detach` before you acquire again"
@@ -119,9 +119,9 @@ class LeaseLookup:
     def cannot_reenter(self, owner: object) -> bool:
         """Returns True if ``reenter`` would raise InvalidArgument."""
         hold = self.latest_hold(owner)
-        if hold is None:
-            return False
-        return hold._is_detaching or self._is_upgrade(hold) or hold._belongs_to_other_context()
+        return hold is not None and bool(
+            hold._running_detaches or self._is_upgrade(hold) or hold._belongs_to_other_context()
+        )
 
     def latest_hold(self, owner: object) -> Hold | None:
         """Returns the owner's latest unreleased hold, which only a reentrant lock has."""
