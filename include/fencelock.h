@@ -536,7 +536,7 @@ void fencelock_lock_options_set_max_hold_ms(fencelock_lock_options *options, int
 /**
  * Sets the shortest time that the lock stays taken, counted from the acquire, so that a short job
  * that all your machines start at the same time runs only once. An earlier release still returns
- * at once. It only applies after a release, so keep max_hold above it.
+ * at once. This time only applies after a release, so keep max_hold above it.
  *
  * @param min_hold_ms Milliseconds; default 0, allowed up to 86400000 (24 h).
  */
@@ -675,7 +675,7 @@ fencelock_code fencelock_lock_new(fencelock_client *client,
 /**
  * Creates a lock over several names, which are acquired together or not at all. No I/O.
  *
- * All clients acquire the names in the same order, so two such locks never wait for each other. If
+ * All clients acquire the names in sorted order, so two such locks never wait for each other. If
  * the lease of one name is lost, the others are released. fencelock_lease_token_of() returns the
  * token of each name.
  *

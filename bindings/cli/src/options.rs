@@ -145,8 +145,8 @@ pub(crate) struct Run {
     pub(crate) max_hold: Option<Duration>,
 
     /// Keep the lock for at least this long after acquiring it, so that a job that all hosts start
-    /// at the same time runs only once, even if it is short or fails. It only applies after a
-    /// release, and not after a crash
+    /// at the same time runs only once, even if it is short or fails. This time only applies
+    /// after a release, and not after a crash
     #[arg(long, value_name = "TIME", value_parser = time::parse, allow_hyphen_values = true)]
     min_hold: Option<Duration>,
 

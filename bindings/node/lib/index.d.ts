@@ -85,7 +85,7 @@ export interface LockOptions {
   /**
    * The shortest time for which the lock stays taken after the acquire: up to 24 h. An earlier
    * release still returns at once. Use it for a short job that only one of your servers should run.
-   * It only applies after a release, so keep `maxHold` above it.
+   * This time only applies after a release, so keep `maxHold` above it.
    */
   minHold?: number
   /**
@@ -201,7 +201,7 @@ export class Client implements AsyncDisposable, Disposable {
    * Creates a lock over several names, which it acquires together or not at all. The options apply
    * to each name.
    *
-   * All clients acquire the names in the same order, so two such locks never wait for each other.
+   * All clients acquire the names in sorted order, so two such locks never wait for each other.
    * If the lease of one name is lost, the others are released. {@link Lease.tokens} has a token for
    * each name.
    */
