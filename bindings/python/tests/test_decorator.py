@@ -4,17 +4,21 @@ import asyncio
 import enum
 import functools
 import inspect
+import sys
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Generator, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, contextmanager
 from types import SimpleNamespace
-from typing import Any
+from typing import TYPE_CHECKING, Annotated, Any
 from unittest.mock import MagicMock
 
 import pytest
 
 import fencelock
 from fencelock import Client
+
+if TYPE_CHECKING:
+    from decimal import Decimal
 
 
 def test_g1_a_decorated_function_runs_under_the_lock(client: Client, name: str) -> None:
@@ -251,3 +255,26 @@ def test_a_list_and_a_dict_with_its_own_text_are_names(local: Client) -> None:
 
     sync = local.lock("{what}")(lambda what: held(local))
     assert (sync(sorted({2, 1})), sync(Order(id=7))) == (["[1, 2]"], ["order-7"])
+
+
+@pytest.mark.skipif(sys.version_info < (3, 14), reason="needs Python 3.14: make test-versions")
+@pytest.mark.parametrize("form", ["lock", "skip_if_locked", "transaction"])
+def test_an_annotation_may_name_a_class_that_does_not_exist_yet(
+    client: Client, name: str, form: str
+) -> None:
+    lock, options = client.lock(name + "/{number}"), {"gt": 0}
+    forms = {"skip_if_locked": lock.skip_if_locked, "transaction": lock.transaction(MagicMock())}
+    decorator: Any = forms.get(form, lock)
+
+    def split(
+        number: Annotated[int, dict(**options)],
+        amount: Decimal | None = None,
+    ) -> Order:  # noqa: F821 - Python 3.14 evaluates annotations later
+        assert client.inspect(f"{name}/7").state == "held"
+        return Order()
+
+    decorated = decorator(split)
+
+    class Order: ...
+
+    assert isinstance(decorated(7), Order)
