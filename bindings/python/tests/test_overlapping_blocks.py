@@ -232,6 +232,96 @@ def test_g6_a_block_keeps_its_lease_if_a_signal_handler_locks_during_the_entry(
         assert (lease.held, second.held) == (False, True)
 
 
+def by_hand(manager: Any) -> Iterator[Lease]:
+    yield lease_of(manager.__enter__())
+    manager.__exit__(None, None, None)
+
+
+def shared_manager(client: Client, kind: str) -> Any:
+    lock = KINDS[kind](client)
+    return lock.transaction(mock.MagicMock()) if "transaction" in kind else lock
+
+
+@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("form", [statement, stack])
+@pytest.mark.parametrize("other", ["this thread", "another thread", "another thread, by hand"])
+def test_g6_a_block_that_was_ended_by_hand_ends_no_later_block(
+    client: Client, kind: str, form: Any, other: str
+) -> None:
+    manager = shared_manager(client, kind)
+    first = form(manager)
+    second = by_hand(manager) if "by hand" in other else statement(manager)
+    with ThreadPoolExecutor(1) as ours, ThreadPoolExecutor(1) as another:
+        theirs = ours if other == "this thread" else another
+        ours.submit(next, first).result()
+        ours.submit(lambda: manager.__exit__(None, None, None)).result()
+        lease = theirs.submit(next, second).result()
+        with pytest.raises(InvalidArgument, match="an exit by hand has already ended this block"):
+            ours.submit(list, first).result()
+        assert lease.held
+        theirs.submit(list, second).result()
+    assert not lease.held
+
+
+def test_g6_a_block_that_was_ended_by_hand_spares_the_outer_block(client: Client) -> None:
+    lock = client.lock("a", shared=True)
+    with lock as outer:
+        with pytest.raises(InvalidArgument, match="an exit by hand has already ended"), lock:
+            lock.__exit__(None, None, None)
+        assert outer.held
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_g6_an_async_block_that_was_ended_by_hand_spares_another_task(
+    client: Client, kind: str
+) -> None:
+    manager = shared_manager(client, kind)
+
+    async def main() -> None:
+        with ThreadPoolExecutor(1) as thread:
+            other, second = Worker(thread), async_statement(manager, list)
+            with pytest.raises(InvalidArgument, match="an exit by hand has already ended"):
+                async with manager:
+                    await manager.__aexit__(None, None, None)
+                    lease = await other.step(second)
+            assert lease.held
+            await other.step(second)
+            assert not lease.held
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("moves", ["never", "before the entry", "after the entry"])
+def test_g7_a_block_that_exits_and_enters_by_hand_ends_that_entry(
+    client: Client, kind: str, moves: str
+) -> None:
+    manager = shared_manager(client, kind)
+    block = statement(manager)
+    with ThreadPoolExecutor(1) as first, ThreadPoolExecutor(1) as second:
+        first.submit(next, block).result()
+        first.submit(lambda: manager.__exit__(None, None, None)).result()
+        entering = second if moves == "before the entry" else first
+        lease = entering.submit(lambda: lease_of(manager.__enter__())).result()
+        (first if moves == "never" else second).submit(list, block).result()
+    assert not lease.held
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_g7_an_async_block_that_exits_and_enters_by_hand_ends_that_entry(
+    client: Client, kind: str
+) -> None:
+    manager = shared_manager(client, kind)
+
+    async def main() -> None:
+        async with manager:
+            await manager.__aexit__(None, None, None)
+            lease = lease_of(await manager.__aenter__())
+        assert not lease.held
+
+    asyncio.run(main())
+
+
 def test_g6_an_exit_that_a_task_has_saved_never_gets_the_lease_of_another(client: Client) -> None:
     async def main() -> None:
         lock = client.lock("a", shared=True)
