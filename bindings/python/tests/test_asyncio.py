@@ -2,10 +2,14 @@
 
 import asyncio
 import gc
+import inspect
+import sys
 import threading
 import time
+import weakref
 from collections.abc import Callable, Coroutine
 from typing import Any
+from unittest import mock
 
 import pytest
 
@@ -497,15 +501,26 @@ def test_a_blocking_call_in_a_loop_may_wait_for_others(client: Client, name: str
     run(main)
 
 
+def assert_its_loop_is_collected(main: Callable[[], Main]) -> None:
+    watched: list[Callable[[], object]] = []
+
+    async def watching() -> None:
+        await main()
+        loop = asyncio.get_running_loop()
+        watched.extend([weakref.ref(loop), fencelock._aio._bridges[loop]])
+
+    run(watching)
+    gc.collect()
+    assert [each() for each in watched] == [None, None]
+
+
 def test_loops_are_collected(client: Client, name: str) -> None:
     async def main() -> None:
         async with client.lock(name):
             pass
 
     for _ in range(5):
-        run(main)
-    gc.collect()
-    assert len(fencelock._aio._bridges) == 0
+        assert_its_loop_is_collected(main)
 
 
 def test_a_loop_that_ends_before_a_release_is_collected(client: Client, name: str) -> None:
@@ -514,9 +529,7 @@ def test_a_loop_that_ends_before_a_release_is_collected(client: Client, name: st
         # The release has begun, and continues without the loop.
         lease.release_async().close()
 
-    run(main)
-    gc.collect()
-    assert len(fencelock._aio._bridges) == 0
+    assert_its_loop_is_collected(main)
 
 
 def test_errors_arrive_in_the_awaiting_task(client: Client) -> None:
@@ -529,3 +542,20 @@ def test_errors_arrive_in_the_awaiting_task(client: Client) -> None:
         assert (await client.inspect_async("a")).name == "a"
 
     run(main)
+
+
+def test_each_async_method_looks_like_a_coroutine_function_also_to_a_mock() -> None:
+    public = [getattr(fencelock, name) for name in fencelock.__all__]
+    classes = [each for each in public if isinstance(each, type)]
+    methods = [
+        (owner, name)
+        for owner in [fencelock, *classes, *Lease.__subclasses__()]
+        for name in dir(owner)
+        if name.endswith("_async") and not name.startswith("_")
+    ]
+    assert {(fencelock, "connect_async"), (Lock, "acquire_async")} < set(methods)
+    # Up to Python 3.11, `inspect` only recognises an `async def`.
+    asked = inspect if sys.version_info >= (3, 12) else asyncio
+    assert [each for each in methods if not asked.iscoroutinefunction(getattr(*each))] == []
+    for owner, name in methods:
+        assert isinstance(getattr(mock.Mock(spec=owner), name), mock.AsyncMock), (owner, name)
