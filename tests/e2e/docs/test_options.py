@@ -1,16 +1,48 @@
-"""api.md names exactly the options that the code has."""
+"""api.md, `@Locked`, the CLI and index.d.ts have the options that core has."""
 
 import re
 
 import pages
+import pytest
 
 PAGE = "core/docs/api.md"
 # Options that bindings set for their users.
 HIDDEN = {"language", "set"}
+# The options of a lock that are left out on purpose, each with its reason.
+NOT_IN_LOCKED = {
+    "ttl": "the property `fencelock.ttl` sets it for all methods",
+    "renew": "a method needs its lock until it returns, and `maxHold` limits that time",
+    "metadata": "the default names the instance, and `Locks` takes any `LockOptions`",
+    "group": "the annotation derives the group from the lock's name",
+}
+NOT_IN_CLI = {
+    "renew": "a command needs its lock until it ends, and `--max-hold` limits that time",
+    "fair": "a process has only one caller, so it takes no turns",
+    "metadata": "the default names the host and the process that runs the command",
+    "group": "the CLI reports no metrics",
+}
 
 
 def code(file: str) -> str:
     return (pages.ROOT / file).read_text()
+
+
+def block(file: str, heading: str) -> str:
+    """Returns the source between the braces of a top-level item, such as `struct Run`."""
+    (body,) = re.findall(rf"{heading} {{\n(.*?)\n}}", code(file), re.DOTALL)
+    return str(body)
+
+
+def core_options(struct: str) -> set[str]:
+    setters = re.findall(
+        r"pub fn (\w+)\(\s*mut self", block("core/src/options.rs", f"impl {struct}")
+    )
+    assert len(setters) >= 10
+    return set(setters) - HIDDEN
+
+
+def snake_case(names: list[str]) -> set[str]:
+    return {re.sub(r"[A-Z]", r"_\g<0>", name).lower() for name in names}
 
 
 def without_transactions() -> str:
@@ -29,6 +61,26 @@ def test_options_in_code() -> None:
     rows = re.findall(r"^\| (`[^|]*`)[^|`]*\|", without_transactions(), re.MULTILINE)
     named = {name for row in rows for name in re.findall(r"`(\w+)`", row)}
     assert setters - HIDDEN == named - {"name"}
+
+
+def test_options_of_the_locked_annotation() -> None:
+    file = "bindings/java/spring-boot-starter/src/main/java/dev/fencelock/spring/Locked.java"
+    attributes = re.findall(r"^    \S+ (\w+)\(\)", block(file, "@interface Locked"), re.MULTILINE)
+    assert core_options("LockOptions") - snake_case(attributes) == set(NOT_IN_LOCKED)
+
+
+def test_options_of_the_cli() -> None:
+    file = "bindings/cli/src/options.rs"
+    source = block(file, "struct Run") + block(file, "struct WaitOptions")
+    fields = re.findall(r"^    (?:pub\(crate\) )?(\w+): ", source, re.MULTILINE)
+    aliases = re.findall(r'visible_alias = "(\w+)"', source)
+    assert core_options("LockOptions") - {*fields, *aliases} == set(NOT_IN_CLI)
+
+
+@pytest.mark.parametrize("interface", ["LockOptions", "ClientOptions"])
+def test_options_in_typescript(interface: str) -> None:
+    source = block("bindings/node/lib/index.d.ts", f"interface {interface}")
+    assert snake_case(re.findall(r"^  (\w+)\?: ", source, re.MULTILINE)) == core_options(interface)
 
 
 def test_schemes() -> None:
