@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use fencelock::{Client, ErrorKind, LockState};
+use fencelock::{Client, ErrorKind, Lock, LockState};
 use fencelock_testkit::mongodb::{MongoReplicaSet, MongoServer};
 use fencelock_testkit::proxy::{Direction, Fault, Proxy};
 use fencelock_testkit::redis::RedisServer;
@@ -82,6 +82,37 @@ async fn locks_work_while_the_secondary_of_mongodb_lags() {
     let clients = connect_two(&set.url()).await;
     check_leases_and_handovers(&clients, || set.delay_secondaries(REPLY_TIME)).await;
     tokio::join!(check_a_lease_travels(&clients), check_short_calls(&clients));
+}
+
+/// The driver closes the connection of an abandoned attempt, so each needless resend costs one.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_keeps_its_connections_while_the_secondary_of_mongodb_lags() {
+    const CALLERS: usize = 25;
+    let set = block_in_place(|| MongoReplicaSet::start_stable(2));
+    let primary = set.members[block_in_place(|| set.primary())].port();
+    let connect = async |lazy: bool| {
+        let proxy = Proxy::to(primary);
+        let url = format!("mongodb://{}/?directConnection=true&fl.lazy={lazy}", proxy.host());
+        let client = Client::connect(&url).await.unwrap();
+        let kept = lock(&client, &format!("kept {lazy}"), TTL).acquire().await.unwrap();
+        (proxy, client, kept)
+    };
+    let clients = join_all([false, true].map(connect)).await;
+    block_in_place(|| set.delay_secondaries(REPLY_TIME));
+    let cycles = async |lock: Lock| {
+        for _ in 0..4 {
+            lock.acquire().await.unwrap().release().await.unwrap();
+        }
+    };
+    let locks = clients.iter().flat_map(|(proxy, client, _)| {
+        (0..CALLERS).map(|n| lock(client, &format!("{} {n}", proxy.port()), TTL))
+    });
+    join_all(locks.map(cycles)).await;
+    for (proxy, _, kept) in &clients {
+        // The first acquires are still resent, because no slow reply has arrived by then.
+        assert!(proxy.accepted() <= 4 * CALLERS, "{} connections", proxy.accepted());
+        assert!(kept.is_held());
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

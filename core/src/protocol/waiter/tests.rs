@@ -6,6 +6,7 @@ use crate::protocol::timing::Validity;
 
 mod edge_cases;
 mod room;
+mod slow_server;
 
 const TTL: Duration = ms(30_000);
 /// A wait that never ends fails its test after this many events.

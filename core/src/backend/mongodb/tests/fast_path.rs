@@ -82,6 +82,18 @@ async fn g7_the_fast_path_grants_nothing_while_a_tombstone_exists() {
 
 #[tokio::test]
 #[ignore = "needs a server: make test-core"]
+async fn a_tombstone_keeps_the_fast_path_off_because_it_would_cost_a_second_command() {
+    let fixture = Fixture::new().await;
+    let (holder, token) = fixture.hold(TTL).await;
+    fixture.mongo.release(&holder, Some(token), true).await.unwrap();
+    for _ in 0..3 {
+        assert!(!fixture.mongo.inner.uncontended.contains(&holder.name));
+        acquire_and_release(&fixture).await;
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g7_the_fast_path_works_again_when_the_tombstones_have_expired() {
     let fixture = uncontended_fixture().await;
     fixture.mongo.release(&waiter("n", TTL), None, true).await.unwrap();
