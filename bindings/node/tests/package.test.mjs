@@ -1,7 +1,7 @@
 // Tests of the package itself: its versions, its types, `require` and `import`.
 
 import assert from 'node:assert/strict'
-import { execFileSync } from 'node:child_process'
+import { execFileSync, spawnSync } from 'node:child_process'
 import { cpSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
@@ -64,6 +64,32 @@ test('an unsupported platform gets an error that lists the supported ones', () =
 
 test("a platform that wasn't built gets an error with the cure", () => {
   assert.throws(() => loadOn('win32', 'x64'), /binary for win32-x64-msvc; run `npm run build`/)
+})
+
+const NODE_FLAGS = process.allowedNodeEnvironmentFlags
+const PERMISSION = NODE_FLAGS.has('--permission') ? '--permission' : '--experimental-permission'
+const NO_PERMISSIONS =
+  (process.platform !== 'linux' || !NODE_FLAGS.has('--allow-addons')) &&
+  'needs Linux, and a Node with --allow-addons'
+
+// The test runs on a copy, because FENCELOCK_NODE_MODULE bypasses the search for the platform's file.
+test('the package loads under the permission model', { skip: NO_PERMISSIONS }, (t) => {
+  const cwd = directory(t)
+  for (const file of ['lib', 'package.json']) {
+    cpSync(join(HERE, file), join(cwd, file), { recursive: true })
+  }
+  const libc = process.report.getReport().header.glibcVersionRuntime ? 'gnu' : 'musl'
+  const native = `fencelock.linux-${process.arch}-${libc}.node`
+  cpSync(join(HERE, process.env.FENCELOCK_NODE_MODULE || native), join(cwd, native))
+  const code = `require('./lib/index.js').connect('memory:')
+    .then((client) => client.lock('a').using((lease) => console.log(lease.name)))`
+  const env = { ...process.env, FENCELOCK_NODE_MODULE: '' }
+  const run = (...flags) =>
+    spawnSync(process.execPath, [PERMISSION, ...flags, '-e', code], { cwd, env, encoding: 'utf8' })
+
+  const allowed = run(`--allow-fs-read=${cwd}/*`, '--allow-addons')
+  assert.equal(allowed.stdout, 'a\n', allowed.stderr)
+  assert.match(run('--allow-fs-read=*').stderr, /^Error: .* run node with --allow-addons/m)
 })
 
 test('import and require export the same objects', () => {
