@@ -33,6 +33,14 @@ final class Errors {
         return error;
     }
 
+    /**
+     * Puts a hyphen into "broken pipe" and "connection reset". Spring takes a root cause with these words
+     * for an HTTP client that has left, and replies with 200. Kotlin's Errors.kt has the same rule.
+     */
+    static String reword(String message) {
+        return message == null ? null : message.replaceAll("(?iu)(broken(?= pipe)|connection(?= reset)) ", "$1-");
+    }
+
     static FencelockException of(String code, String message) {
         switch (code) {
             case "TIMEOUT":
@@ -71,7 +79,7 @@ final class Errors {
         private static final long serialVersionUID = 1L;
 
         Cause(String message) {
-            super(message, null, false, false);
+            super(reword(message), null, false, false);
         }
 
         @Override

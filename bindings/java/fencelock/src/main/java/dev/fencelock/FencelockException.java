@@ -12,7 +12,7 @@ public abstract class FencelockException extends RuntimeException {
     private final String code;
 
     FencelockException(String code, String message) {
-        super(message);
+        super(Errors.reword(message));
         this.code = code;
     }
 

@@ -458,7 +458,8 @@ public final class NamedLock implements Lock, TransactionRunner {
     private IllegalMonitorStateException notHeld() {
         String advice =
                 scope.isSemaphore() ? ". A permit from acquire() belongs to no thread, so use its RustLock" : "";
-        return new IllegalMonitorStateException("lock \"" + name + "\": this thread does not hold it" + advice);
+        return new IllegalMonitorStateException(
+                Errors.reword("lock \"" + name + "\": this thread does not hold it" + advice));
     }
 
     // Futures. Their locks belong to no thread.

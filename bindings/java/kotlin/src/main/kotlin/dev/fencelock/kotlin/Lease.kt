@@ -185,5 +185,5 @@ public class Lease internal constructor(
      * Cancels the body after a loss. The lease distinguishes this loss from that of an outer block.
      */
     private class LeaseLostCancellation(val lease: Lease) :
-        CancellationException("lock \"${lease.name}\": the lease was lost")
+        CancellationException(reword("lock \"${lease.name}\": the lease was lost"))
 }
