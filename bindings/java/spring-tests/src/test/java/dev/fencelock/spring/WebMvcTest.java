@@ -9,6 +9,7 @@ import dev.fencelock.RustLock;
 import jakarta.servlet.ServletRequestEvent;
 import jakarta.servlet.ServletRequestListener;
 import jakarta.servlet.http.HttpServletResponse;
+import java.io.EOFException;
 import java.io.IOException;
 import java.io.OutputStream;
 import java.net.HttpURLConnection;
@@ -18,12 +19,23 @@ import java.net.Socket;
 import java.net.URL;
 import java.net.URLEncoder;
 import java.nio.charset.StandardCharsets;
+import java.sql.Connection;
+import java.sql.SQLException;
+import javax.sql.DataSource;
+import org.aopalliance.intercept.MethodInterceptor;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.extension.ExtendWith;
+import org.springframework.aop.framework.ProxyFactory;
+import org.springframework.beans.factory.annotation.Autowired;
+import org.springframework.beans.factory.annotation.Value;
 import org.springframework.boot.test.system.CapturedOutput;
 import org.springframework.boot.test.system.OutputCaptureExtension;
+import org.springframework.context.annotation.Bean;
+import org.springframework.jdbc.core.JdbcTemplate;
+import org.springframework.jdbc.datasource.DriverManagerDataSource;
+import org.springframework.transaction.annotation.Transactional;
 import org.springframework.web.bind.annotation.GetMapping;
 import org.springframework.web.bind.annotation.RequestParam;
 import org.springframework.web.bind.annotation.RestController;
@@ -76,6 +88,41 @@ class WebMvcTest {
                 body.write(new byte[8192]);
             }
         }
+    }
+
+    /** Sells on a database whose connection ends at each prepared statement, as PostgreSQL's driver reports it. */
+    @RestController
+    static class Sales {
+        @Autowired
+        private JdbcTemplate jdbc;
+
+        @Bean
+        static DataSource source(@Value("${spring.datasource.url}") String url) {
+            return new DriverManagerDataSource(url) {
+                @Override
+                public Connection getConnection() throws SQLException {
+                    ProxyFactory connection = new ProxyFactory(Connection.class, (MethodInterceptor) call -> {
+                        if (call.getMethod().getName().equals("prepareStatement")) {
+                            throw new SQLException("An I/O error occurred", "08006", new EOFException());
+                        }
+                        return call.proceed();
+                    });
+                    connection.setTarget(super.getConnection());
+                    return (Connection) connection.getProxy();
+                }
+            };
+        }
+
+        @GetMapping("/plain")
+        @Transactional
+        public void plain(@RequestParam String name) {
+            jdbc.update("INSERT INTO sale VALUES (?)", 1);
+        }
+
+        @GetMapping("/fenced")
+        @Locked(value = "#{#name}", fence = true)
+        @Transactional
+        public void fenced(@RequestParam String name) {}
     }
 
     /** Notices the end of a request, which comes after Tomcat has logged its error. */
@@ -146,6 +193,17 @@ class WebMvcTest {
             // These two errors don't come from the core.
             assertThat(status("/check", phrase)).as("checking %s", phrase).isEqualTo(500);
             assertThat(status("/unlock", phrase)).as("unlocking %s", phrase).isEqualTo(500);
+        }
+    }
+
+    /** Spring Boot 3.5 also takes a database's broken connection for a client that has left, even without a lock. */
+    @Test
+    void aFenceOnABrokenConnectionFailsTheRequestLikeAnyOtherStatement() throws IOException {
+        try (Database database = new Database("h2")) {
+            app.with(App.JDBC).set("spring.datasource.url=" + database.url, "logging.level.root=off");
+            app.beans(Sales.class).start();
+            assertThat(status("/plain", "order")).isEqualTo(App.BOOT == 3 ? 200 : 500);
+            assertThat(status("/fenced", "order")).isEqualTo(status("/plain", "order"));
         }
     }
 

@@ -90,7 +90,11 @@ public final class TransactionFence {
             }
         } catch (SQLException error) {
             abandon();
-            throw new CannotCreateTransactionException("lock \"" + name + "\": the fence was not written", error);
+            // Without a DataAccessException among the causes, Spring 7 takes a broken connection for a client
+            // that has left, and replies with 200.
+            throw new CannotCreateTransactionException(
+                    "lock \"" + name + "\": the fence was not written",
+                    new DataAccessResourceFailureException(error.getMessage(), error));
         } catch (RuntimeException error) {
             abandon();
             throw error;
