@@ -17,7 +17,7 @@ fn resends(ttl: u64, expected: u64) -> [u128; 3] {
 }
 
 #[test]
-fn only_the_first_resend_waits_for_a_slow_reply() {
+fn only_the_first_resend_waits_for_a_late_reply() {
     assert_eq!(resends(30_000, 5_000), [5_000, 7_000, 9_000]);
 }
 
