@@ -199,7 +199,7 @@ def test_inspect_list_and_force_release(client: Client, other: Client, name: str
         with pytest.raises(AttributeError):
             info.state = "free"  # type: ignore[misc]
 
-        assert client.force_release(name)
+        assert other.force_release(name)
         next_lease = waiting.result(HANG_TIMEOUT)
     assert next_lease.token > lease.token
     with pytest.raises(fencelock.LockLost):
@@ -207,6 +207,19 @@ def test_inspect_list_and_force_release(client: Client, other: Client, name: str
     next_lease.release()
     assert not client.force_release(name)
     assert name not in [found.name for found in client.list()]
+
+
+@pytest.mark.parametrize("url", ["redis"], indirect=True)
+def test_g1_forcing_one_own_name_hands_no_other_on(
+    client: Client, other: Client, name: str
+) -> None:
+    """A program that forces each name in turn would otherwise end a successor's lease."""
+    lease = client.lock_all([name, f"{name}2"], ttl=3600).acquire()
+    client.force_release(name)
+    with pytest.raises(fencelock.LockTimeout):
+        other.lock(f"{name}2").acquire(timeout=0.2)
+    with pytest.raises(fencelock.LockLost):
+        lease.release()
 
 
 def test_the_default_metadata_names_the_language(client: Client, name: str) -> None:

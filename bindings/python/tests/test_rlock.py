@@ -89,6 +89,15 @@ def test_each_hold_is_released_once(client: Client, name: str) -> None:
 
 
 @pytest.mark.parametrize("url", SLOW_ON_SERVERS, indirect=True)
+def test_g1_no_owner_re_enters_a_lease_that_its_client_broke(client: Client, name: str) -> None:
+    lock = client.rlock(name)
+    broken = lock.acquire()
+    client.force_release(name)
+    with pytest.raises(LockLost):
+        lock.acquire()
+    assert lock.acquire().token > broken.token
+
+
 def test_re_entry_finds_a_loss(client: Client, name: str) -> None:
     lock = client.rlock(name)
     with pytest.raises(LockLost), lock as lease:

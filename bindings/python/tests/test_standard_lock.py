@@ -95,10 +95,12 @@ def test_g6_a_task_releases_only_its_own_lease_also_after_wait_for(lock: Lock) -
     asyncio.run(main())
 
 
-def test_g6_a_late_release_never_frees_the_next_holder(client: Client, name: str) -> None:
+def test_g6_a_late_release_never_frees_the_next_holder(
+    client: Client, other: Client, name: str
+) -> None:
     lock = client.lock(name)
     lock.acquire()
-    client.force_release(name)
+    other.force_release(name)
     with ThreadPoolExecutor(1) as pool:
         successor = pool.submit(lock.acquire).result()
         with pytest.raises(LockLost):

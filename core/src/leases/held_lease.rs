@@ -59,6 +59,8 @@ pub(crate) struct HeldLease {
     pub(crate) auto_renew: bool,
     /// True if a session keeps the lease, so that it needs heartbeats even without `auto_renew`.
     is_in_session: bool,
+    /// True if the loss of this lease also releases other names.
+    pub(super) is_one_of_several: bool,
     pub(super) max_hold: Option<Duration>,
     pub(super) group: Option<Arc<str>>,
     /// True if an unanswered acquire request with this owner id could still reach the server. The
@@ -115,6 +117,7 @@ impl HeldLease {
             request_timeout,
             auto_renew: options.renew,
             is_in_session: false,
+            is_one_of_several: false,
             max_hold: options.max_hold,
             group: options.group.clone(),
             needs_tombstone,
@@ -233,10 +236,11 @@ impl HeldLease {
         self.is_loss_expected.load(Ordering::Acquire)
     }
 
-    /// Returns a copy of this lease with new options. `max_hold`, `min_hold` and the ttl of a
-    /// non-renewing lease are counted from `now`.
+    /// Returns a copy of this lease for a lock over several names. `max_hold`, `min_hold` and the
+    /// ttl of a non-renewing lease are counted from `now`.
     pub(crate) fn with_options(&self, options: &LockOptions, now: Instant) -> Self {
         let copy = self.with_same_grant(options, now, self.counters.clone());
+        let copy = HeldLease { is_one_of_several: true, ..copy };
         copy.in_turn(self.take_turn_entry(), self.fencing_token)
     }
 

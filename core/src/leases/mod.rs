@@ -11,6 +11,7 @@ pub(crate) mod client_inner;
 pub(crate) mod close;
 mod confirmations;
 mod counters;
+pub(crate) mod forced;
 pub(crate) mod guard;
 pub(crate) mod held_lease;
 pub(crate) mod lease_set;

@@ -132,7 +132,7 @@ async fn stats_count_waits_and_leases_slow(fixture: Fixture) {
     let stats = group_stats(&client, "mine");
     assert_eq!((stats.held, stats.expired, stats.revoked), (0, 1, 0));
     let ended = lock(&client, "a", ms(6_000)).acquire().await.unwrap();
-    assert!(client.force_release("a").await.unwrap());
+    assert!(fixture.client().await.force_release("a").await.unwrap());
     expect_soon("the loss after a forced release", ended.lost()).await;
     assert_eq!((group_stats(&client, "").revoked, group_stats(&client, "").held), (1, 0));
 }

@@ -38,7 +38,7 @@ async fn g3_tokens_rise_over_release_expiry_handover_and_reconnect_slow(fixture:
 async fn g3_tokens_rise_over_a_forced_release(fixture: Fixture) {
     let client = fixture.client().await;
     let lease = lock(&client, "a", ms(30_000)).acquire().await.unwrap();
-    assert!(client.force_release("a").await.unwrap());
+    assert!(fixture.client().await.force_release("a").await.unwrap());
     let next = lock(&client, "a", ms(30_000)).try_acquire().await.unwrap().unwrap();
     assert!(next.token() > lease.token());
     assert!(!client.force_release("never held").await.unwrap());

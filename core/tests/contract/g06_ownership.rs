@@ -1,6 +1,7 @@
 //! G6: a lease can be renewed and released only with its own owner id.
 
 use fencelock::{LockOptions, LockState};
+use futures_util::FutureExt;
 
 use crate::common::{Fixture, expect_soon, fair_lock, lock, ms, on_each_backend, wait_until};
 
@@ -9,6 +10,8 @@ on_each_backend!(
     g6_a_late_owner_does_not_disturb_the_next_one_slow,
     #[ignore = "slow: make test-core"]
     g6_the_holder_notices_a_forced_release_slow,
+    g6_a_forced_release_ends_the_clients_own_lease_and_spares_the_next,
+    g6_a_cancelled_forced_release_ends_the_clients_own_lease,
     g6_inspect_shows_holder_and_queue,
     g6_list_shows_the_held_locks,
 );
@@ -38,6 +41,25 @@ async fn g6_the_holder_notices_a_forced_release_slow(fixture: Fixture) {
     assert_eq!(lease.release().await.unwrap_err().kind().code(), "LOST");
     assert_eq!(admin.inspect("a").await.unwrap().owner, Some(next.owner()));
     assert!(next.is_held());
+}
+
+async fn g6_a_forced_release_ends_the_clients_own_lease_and_spares_the_next(fixture: Fixture) {
+    let client = fixture.client().await;
+    let unrelated = fair_lock(&client, "b").acquire().await.unwrap();
+    let first = fair_lock(&client, "a").acquire().await.unwrap();
+    let next = crate::common::spawn_waiter(&client, &fair_lock(&client, "a")).await;
+    assert!(client.force_release("a").await.unwrap());
+    assert!(first.is_lost() && unrelated.is_held());
+    expect_soon("the lock", next).await.unwrap().release().await.unwrap();
+}
+
+async fn g6_a_cancelled_forced_release_ends_the_clients_own_lease(fixture: Fixture) {
+    let client = fixture.client().await;
+    let lease = lock(&client, "a", ms(30_000)).acquire().await.unwrap();
+    client.force_release("a").now_or_never();
+    assert!(lease.is_lost());
+    let _lease =
+        expect_soon("the lock", fixture.lock("a", ms(30_000)).await.acquire()).await.unwrap();
 }
 
 async fn g6_inspect_shows_holder_and_queue(fixture: Fixture) {

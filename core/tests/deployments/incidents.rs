@@ -139,7 +139,8 @@ async fn check_other_causes(url: &str) {
     let limited = hold(&client, options().max_hold(TTL)).await;
     let fixed = hold(&client, options().renew(false)).await;
     let (broken, closed) = (hold(&client, options()).await, hold(&client, options()).await);
-    assert!(client.force_release(broken.name()).await.unwrap());
+    let admin = Client::connect(url).await.unwrap();
+    assert!(admin.force_release(broken.name()).await.unwrap());
     check_loss(&broken, "revoked", "lost its data, or a program broke the lock").await;
     check_loss(&limited, "max_hold", "reached its max_hold of 9 s").await;
     check_loss(&fixed, "ttl", "wasn't renewed automatically").await;

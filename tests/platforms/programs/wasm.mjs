@@ -76,7 +76,7 @@ export const SCENARIOS = {
     withClient(url, async (client) => {
       const lease = await client.lock(name, { ttl: 6000 }).acquire()
       const { signal } = lease
-      await client.forceRelease(name)
+      await withClient(url, (admin) => admin.forceRelease(name))
       await failure(() => sleep(60_000, undefined, { signal }))
       return [signal.reason.message, await failure(() => lease.check())]
     }),
@@ -119,7 +119,7 @@ export const SCENARIOS = {
     const sold = await Promise.all([1, 2, 3, 4].map(() => withClient(url, buyer)))
     const stale = await withClient(url, async (client) => {
       const lease = await client.lock(name).acquire()
-      await client.forceRelease(name)
+      await withClient(url, (admin) => admin.forceRelease(name))
       await client.lock(name).transaction(pool, sell)
       return failure(() => lease.transaction(pool, sell))
     })
@@ -133,7 +133,7 @@ export const SCENARIOS = {
       const pool = new pg.Pool({ connectionString: database })
       const lock = client.lock(name)
       const stale = await lock.acquire()
-      await client.forceRelease(name)
+      await withClient(url, (admin) => admin.forceRelease(name))
       const lease = await lock.acquire()
       const seen = []
       async function begin(work) {

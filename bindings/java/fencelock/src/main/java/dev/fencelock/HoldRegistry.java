@@ -309,6 +309,14 @@ final class HoldRegistry {
         }
     }
 
+    /** Lets the current thread acquire a name again if its lease has ended. */
+    synchronized void reportEnd(String name) {
+        OwnedLease owned = ofThisThread(name);
+        if (owned != null) {
+            owned.lease.reportHeld();
+        }
+    }
+
     /** Returns the current thread's lease, even a lost one, or null. */
     synchronized NativeLease lease(LockScope scope) {
         OwnedLease owned = ofThisThread(scope);

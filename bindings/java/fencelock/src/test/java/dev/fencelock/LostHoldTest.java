@@ -18,7 +18,8 @@ import org.junit.jupiter.params.provider.ValueSource;
 
 /** Tests the holds of a thread that has lost its lock. */
 class LostHoldTest {
-    private final Fencelock client = Fencelock.connect(Support.url("memory", null));
+    private final String url = Support.url("memory", null);
+    private final Fencelock client = Fencelock.connect(url);
     private final NamedLock lock = client.lock("a");
 
     @AfterEach
@@ -29,7 +30,9 @@ class LostHoldTest {
     /** Ends this thread's lease. Only another thread finds out. */
     private void lose(NamedLock held) {
         NativeLease lease = client.holdRegistry.lease(held.scope);
-        assertTrue(client.forceRelease(held.name()));
+        try (Fencelock other = Fencelock.connect(url)) {
+            assertTrue(other.forceRelease(held.name()));
+        }
         CompletableFuture.runAsync(
                         () -> assertThrows(LockLostException.class, () -> lease.renew(null)),
                         work -> new Thread(work).start())

@@ -123,6 +123,20 @@ class RedissonHabitsTest extends TwoClients {
         }
     }
 
+    @ParameterizedTest
+    @MethodSource("dev.fencelock.Support#backends")
+    void g1AThreadLocksAfreshAfterItsOwnForcedRelease(String backend) {
+        NamedLock lock = open(backend);
+        lock.lock();
+        assertTrue(client.forceRelease("a"));
+        lock.lock();
+        assertFalse(other.lock("a").tryLock());
+
+        Thread.currentThread().interrupt();
+        assertTrue(client.forceRelease("a"));
+        assertTrue(Thread.interrupted());
+    }
+
     @Test
     void aLeaseTimeWorksBelowAMaxHold() throws Exception {
         open("memory");

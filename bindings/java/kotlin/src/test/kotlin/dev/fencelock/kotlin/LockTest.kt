@@ -296,8 +296,8 @@ class LockTest {
             var cancelled = false
             val error = assertFails<LockLostException> {
                 client.lock("a", ttl = 1500.milliseconds).withLock {
-                    assertTrue(client.forceRelease("a"))
                     try {
+                        assertTrue(client.forceRelease("a"))
                         awaitCancellation()
                     } catch (e: CancellationException) {
                         cancelled = true

@@ -1,0 +1,32 @@
+//! Ends a client's own leases when that client force-releases their name.
+
+use super::client_inner::ClientInner;
+use crate::backend::EventSink;
+use crate::name::Name;
+use crate::protocol::owner::OwnerId;
+
+/// The grants that a client had before its forced release. Dropping this value revokes them.
+///
+/// A failed or cancelled request counts too, because it may still reach the server. But drop the
+/// request first: a revoked grant is released, so a running request could end the next holder's.
+pub(crate) struct BrokenGrants<'a> {
+    client: &'a ClientInner,
+    owners: Vec<OwnerId>,
+}
+
+impl<'a> BrokenGrants<'a> {
+    pub(crate) fn new(client: &'a ClientInner, name: &Name) -> Self {
+        let mut leases = client.registry.leases();
+        // A loss would hand the other names on, just before the program forces those too.
+        leases.retain(|held| held.waiter.name == *name && !held.is_one_of_several);
+        BrokenGrants { client, owners: leases.iter().map(|held| held.waiter.owner).collect() }
+    }
+}
+
+impl Drop for BrokenGrants<'_> {
+    fn drop(&mut self) {
+        if !self.client.is_forked() {
+            self.owners.iter().for_each(|owner| self.client.registry.on_revoked(*owner));
+        }
+    }
+}
