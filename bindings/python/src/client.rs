@@ -98,6 +98,10 @@ impl Client {
         self.0.stats().to_json()
     }
 
+    fn holds(&self, name: &str) -> bool {
+        self.0.holds(name)
+    }
+
     fn force_release(&self, name: &Bound<'_, PyAny>) -> Result<Call, CallError> {
         Ok(Call::new(self.0.force_release(convert::text(name, "name")?)))
     }

@@ -15,7 +15,7 @@ import pytest
 
 import fencelock
 from fencelock import Client, InvalidArgument, Lock, LockLost, LockTimeout, NotOwner
-from support import HANG_TIMEOUT, Program
+from support import HANG_TIMEOUT, Program, RedisServer
 
 INAPPLICABLE = {
     "test_timeout": "a timeout raises, so unchecked code never runs unlocked; 10 years at most",
@@ -187,3 +187,22 @@ def test_g1_a_dispatcher_gets_a_new_permit_each_time(client: Client, name: str) 
         pool.submit(first.release).result()
     with lock.acquire(timeout=HANG_TIMEOUT), second:
         assert lock.try_acquire() is None
+
+
+def test_locked_needs_no_server_for_a_name_that_its_client_holds(client: Client, name: str) -> None:
+    lease, lock = client.lock(name).acquire(), client.lock(name)
+    client.close()
+    assert lock.locked() and asyncio.run(lock.locked_async())
+    lease.release()
+    with pytest.raises(fencelock.Closed):
+        lock.locked()
+
+
+@pytest.mark.slow
+def test_a_stall_does_not_skip_a_guarded_release(own_redis: RedisServer) -> None:
+    with fencelock.connect(own_redis.url) as client:
+        lock = client.lock("a", ttl=3600)
+        with lock, own_redis.frozen():
+            assert lock.locked() and asyncio.run(lock.locked_async())
+            with pytest.raises(fencelock.Unavailable):
+                client.lock("b").locked()

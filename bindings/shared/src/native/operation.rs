@@ -134,6 +134,11 @@ impl OpenClient {
         self.core().close_at_exit().await;
     }
 
+    /// Returns true if a lease of this client holds `name`.
+    pub fn holds(&self, name: &str) -> bool {
+        self.core().holds(name)
+    }
+
     /// Returns true if the client was closed.
     pub fn is_closed(&self) -> bool {
         self.core().is_closed()

@@ -349,6 +349,27 @@ final class HoldRegistry {
         return owned == null || !owned.lease.bindsThread() ? 0 : owned.holds.size();
     }
 
+    /** Returns the current thread's holds with this scope's limit, or 0 after a loss. */
+    synchronized int holdCount(LockScope scope) {
+        OwnedLease owned = ofThisThread(scope);
+        if (owned == null || !owned.lease.reportHeld()) {
+            return 0;
+        }
+        int count = 0;
+        for (int i = 0; i < owned.holds.size(); i++) {
+            if (owned.holds.get(i).scope.limit() == scope.limit()) {
+                count++;
+            }
+        }
+        return count;
+    }
+
+    /** Returns true if any lease of this client holds the name. */
+    synchronized boolean holds(String name) {
+        return leases.values().stream()
+                .anyMatch(owned -> owned.lease.scope.names().contains(name) && owned.lease.isHeld());
+    }
+
     /** Removes ended leases that no thread is expected to unlock. */
     synchronized void sweep() {
         leases.values().removeIf(OwnedLease::isStale);

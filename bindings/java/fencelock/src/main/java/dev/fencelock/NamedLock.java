@@ -366,8 +366,8 @@ public final class NamedLock implements Lock, TransactionRunner {
      * the call. The result may be outdated when you get it, so guard work with {@link #tryLock()}.
      *
      * @return false if the lock is free
-     * @throws UnavailableException if the backend does not reply, unless this thread holds the lock
-     * @throws ClosedException if the client is closed, unless this thread holds the lock
+     * @throws UnavailableException if the backend does not reply, unless this client holds the lock
+     * @throws ClosedException if the client is closed, unless this client holds the lock
      */
     public boolean isLocked() {
         NativeLease own = client.holdRegistry.lease(scope);
@@ -382,17 +382,17 @@ public final class NamedLock implements Lock, TransactionRunner {
      * @return false if it doesn't hold the lock, or has lost it
      */
     public boolean isHeldByCurrentThread() {
-        NativeLease own = client.holdRegistry.lease(scope);
-        return own != null && own.reportHeld();
+        return holdCount() > 0;
     }
 
     /**
-     * Returns the number of holds that this thread has not released yet.
+     * Returns the number of holds that this thread has not released yet. As in {@link #unlock}, a read
+     * lock and a write lock each have their own holds.
      *
      * @return zero if it does not hold the lock, or has lost it
      */
     public int holdCount() {
-        return isHeldByCurrentThread() ? client.holdRegistry.depth(scope) : 0;
+        return client.holdRegistry.holdCount(scope);
     }
 
     /**

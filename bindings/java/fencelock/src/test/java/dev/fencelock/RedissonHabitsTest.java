@@ -146,6 +146,36 @@ class RedissonHabitsTest extends TwoClients {
     }
 
     @Test
+    void eachModeCountsOnlyTheHoldsThatItCanUnlock() {
+        NamedLock write = open("memory");
+        NamedLock read = client.lock("a", LockOptions.defaults().shared());
+        // A guard leaves this lost hold behind.
+        read.lock();
+        other.forceRelease("a");
+        assertFalse(read.isLocked());
+
+        write.lock();
+        assertFalse(read.isHeldByCurrentThread());
+        read.lock();
+        assertEquals(List.of(1, 1), List.of(read.holdCount(), write.holdCount()));
+        write.unlock();
+        assertFalse(write.isHeldByCurrentThread());
+        assertTrue(read.isHeldByCurrentThread());
+    }
+
+    @Test
+    void isLockedNeedsNoServerForANameThatItsClientHolds() {
+        NamedLock write = open("memory");
+        NamedLock permits = client.lock("b", LockOptions.defaults().limit(2));
+        client.lock("a", LockOptions.defaults().shared()).lock();
+        RustLock permit = permits.acquire();
+        client.close();
+        assertTrue(write.isLocked() && permits.isLocked());
+        permit.close();
+        assertThrows(ClosedException.class, permits::isLocked);
+    }
+
+    @Test
     void g10InvalidTimesChangeNothing() {
         NamedLock lock = open("memory");
         lock.lock();
