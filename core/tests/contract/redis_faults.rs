@@ -48,6 +48,19 @@ async fn renew_waits_for_the_whole_request_timeout() {
     lease.renew().await.unwrap();
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
+async fn a_quorum_shows_a_holder_whose_majority_has_a_silent_server() {
+    let servers = [(); 3].map(|()| RedisServer::start());
+    let url = format!("redis-quorum://{}/", servers.each_ref().map(RedisServer::host).join(","));
+    let client = Client::connect_with(&url, long_timeouts()).await.unwrap();
+    cli::<()>(&servers[0], "SET fencelock:a theirs");
+    let _lease = lock(&client, "a", ms(30_000)).acquire().await.unwrap();
+    servers[1].freeze();
+    assert_ne!(client.inspect("a").await.unwrap().state, LockState::Free);
+    assert_eq!(client.inspect("b").await.unwrap().state, LockState::Free);
+}
+
 #[cfg(target_os = "linux")]
 #[test]
 #[ignore = "slow: make test-core"]

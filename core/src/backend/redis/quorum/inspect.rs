@@ -26,7 +26,10 @@ impl QuorumInner {
             let name = name.clone();
             async move { node.redis.inspect(&name).await }
         };
-        Ok(self.merge_into_majority_view(self.query_all(inspect).await?))
+        let infos = self.query_all(inspect).await?;
+        // A holder that saw a free lock would skip its guarded release.
+        let silent = self.nodes.len() - infos.len();
+        Ok(self.merge_into_majority_view(infos, silent))
     }
 
     pub(super) async fn list(&self) -> Result<Vec<LockInfo>> {
@@ -35,7 +38,7 @@ impl QuorumInner {
         for info in lists.into_iter().flatten() {
             names.entry(info.name.clone()).or_default().push(info);
         }
-        let infos = names.into_values().map(|infos| self.merge_into_majority_view(infos));
+        let infos = names.into_values().map(|infos| self.merge_into_majority_view(infos, 0));
         Ok(infos.filter(LockInfo::is_in_use).collect())
     }
 
@@ -92,8 +95,9 @@ impl QuorumInner {
         Ok(replies.0.into_iter().flatten().flatten().collect())
     }
 
-    /// Merges the servers' lock info into the view that a majority shares.
-    fn merge_into_majority_view(&self, infos: Vec<LockInfo>) -> LockInfo {
+    /// Merges the servers' lock info into the view that a majority shares. A holder also counts if
+    /// the votes of `silent` further servers would complete its majority.
+    fn merge_into_majority_view(&self, infos: Vec<LockInfo>, silent: usize) -> LockInfo {
         let majority_shows = |shows: &dyn Fn(&LockInfo) -> bool| {
             infos.iter().filter(|i| shows(i)).count() >= self.majority()
         };
@@ -112,7 +116,9 @@ impl QuorumInner {
                 // Individual votes may have different tokens. The lease's token is the highest one
                 // that a majority has reached.
                 tokens.sort_unstable_by(|a, b| b.cmp(a));
-                Some(HolderInfo { token: *tokens.get(self.majority() - 1)?, ..holder.clone() })
+                tokens.truncate(self.majority());
+                let token = *tokens.last().filter(|_| tokens.len() + silent >= self.majority())?;
+                Some(HolderInfo { token, ..holder.clone() })
             });
         let mut queue = BTreeMap::new();
         for waiter in infos.iter().flat_map(|info| &info.queue) {
