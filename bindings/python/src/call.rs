@@ -91,18 +91,19 @@ impl Call {
         if !is_main_thread(py)? {
             // The thread must not take the GIL before the call has ended. An exiting interpreter
             // would stop it there, and its waiter could no longer leave the queue.
-            return finish(py, py.detach(|| self.wait_without_signals(runtime, &mut work)));
+            let wait = || self.wait_without_signals(runtime, &mut work);
+            return finish(py, interpreter::detach(py, wait));
         }
         loop {
             let slice = || runtime.block_on_with_timeout(SIGNAL_POLL_INTERVAL, work.as_mut());
-            if let Some(outcome) = py.detach(slice) {
+            if let Some(outcome) = interpreter::detach(py, slice) {
                 return finish(py, outcome);
             }
             if let Err(interrupt) = py.check_signals() {
                 // An acquire withdraws from the queue, and this waits briefly for that. Other work
                 // is dropped.
                 self.interrupt.cancel();
-                drop(py.detach(|| {
+                drop(interpreter::detach(py, || {
                     runtime.block_on_with_timeout(2 * SIGNAL_POLL_INTERVAL, work.as_mut())
                 }));
                 return Err(interrupt.into());

@@ -11,6 +11,7 @@ use std::hint::black_box;
 use std::mem::transmute;
 use std::ptr::null_mut;
 
+use fencelock_shared::runtime;
 use pyo3::BoundObject;
 use pyo3::ffi::{
     PyErr_WriteUnraisable, PyFloat_AsDouble, PyGILState_Ensure, PyImport_Import, PyObject,
@@ -63,6 +64,13 @@ pub(crate) fn keep_thread_locals(_: Python<'_>) {
         // SAFETY: this thread has the GIL, so the call only counts one more user of its state.
         unsafe { PyGILState_Ensure() };
     }
+}
+
+/// Runs work of the runtime without the GIL.
+///
+/// uWSGI ends Python from an exit handler of the C library, whose thread has no thread-locals left.
+pub(crate) fn detach<T: Send>(py: Python<'_>, work: impl FnOnce() -> T + Send) -> T {
+    py.detach(|| runtime::with_thread_locals(work))
 }
 
 /// Blocks this thread until the process ends.

@@ -74,7 +74,7 @@ mod _native {
         // SAFETY: this thread has the GIL, and the function doesn't use Python.
         unsafe { pyo3::ffi::Py_AtExit(Some(exit::close_all)) };
         exit::release_at_exit();
-        py.detach(|| {
+        interpreter::detach(py, || {
             runtime::begin_exit();
             log::finish(LOG_FLUSH_TIMEOUT);
         });
@@ -83,7 +83,7 @@ mod _native {
     /// Releases all leases, ends all waits and rejects new work, for the exit of the process.
     #[pyfunction]
     fn close_all(py: Python<'_>) {
-        py.detach(|| {
+        interpreter::detach(py, || {
             runtime::close_all();
             log::finish(LOG_FLUSH_TIMEOUT);
         });

@@ -18,13 +18,12 @@ use fencelock::{
 };
 use futures_util::FutureExt;
 use futures_util::future::{AbortHandle, abortable};
-use tokio::runtime::Handle;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::handles::HandleTarget;
 use crate::model::ToModel;
-use crate::runtime::is_exiting;
+use crate::runtime::{is_exiting, with_thread_locals};
 use crate::{OpenClient, Runtime, panic};
 
 /// The result of an operation. The binding turns it into an object of the host, on a thread where
@@ -305,16 +304,8 @@ pub fn poll_once<T: Send>(
     Runtime::existing().and_then(|runtime| block_on(runtime, now)).unwrap_or(Err(closed))
 }
 
-/// Runs work on this thread, or on a new one if this thread's thread-locals are gone. The runtime
-/// needs them. An exit handler or the destructor of a thread's data may release a lease that late.
 fn block_on<F: Future<Output: Send> + Send>(runtime: &Runtime, work: F) -> F::Output {
-    match Handle::try_current() {
-        Err(error) if error.is_thread_local_destroyed() => std::thread::scope(|scope| {
-            let thread = scope.spawn(|| runtime.block_on(work));
-            thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-        }),
-        _ => runtime.block_on(work),
-    }
+    with_thread_locals(|| runtime.block_on(work))
 }
 
 /// Starts work and passes its result to `on_done`. That function runs on the engine's thread, so it

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use fencelock::engine::{Engine, EventLoop, PerProcess, process_id};
 use fencelock::{Client, Error, ErrorKind, Result};
 use futures_util::future::join_all;
-use tokio::runtime::Builder;
+use tokio::runtime::{Builder, Handle};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
@@ -61,7 +61,7 @@ impl Runtime {
     /// `Closed` after [`close_all`]; `Internal` when no thread can be started.
     pub fn current() -> Result<&'static Runtime> {
         check_open()?;
-        RUNTIME.get_or_try_init(Runtime::start)
+        RUNTIME.get_or_try_init(|| with_thread_locals(Runtime::start))
     }
 
     /// Returns the runtime of this process, if it was started.
@@ -115,12 +115,12 @@ impl Runtime {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        self.engine.poll_then_spawn(work);
+        with_thread_locals(|| self.engine.poll_then_spawn(work));
     }
 
     /// Returns a poller for the host's event loop, or `None` if the system can't provide one.
     pub fn event_loop(&self) -> Option<Arc<EventLoop>> {
-        EventLoop::new(self.engine).ok()
+        if has_thread_locals() { EventLoop::new(self.engine).ok() } else { None }
     }
 
     /// Runs a function of the host once. The function may block and may call fencelock, so it gets
@@ -168,6 +168,20 @@ impl Drop for CallGuard<'_> {
     fn drop(&mut self) {
         self.0.active_calls.fetch_sub(1, Ordering::AcqRel);
     }
+}
+
+/// Runs work on this thread, or on a new one if this thread's thread-locals are gone. The runtime
+/// needs them. An exit handler or the destructor of a thread's data may use a lock that late.
+pub fn with_thread_locals<T: Send>(work: impl FnOnce() -> T + Send) -> T {
+    if has_thread_locals() {
+        return work();
+    }
+    std::thread::scope(|scope| scope.spawn(work).join())
+        .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+fn has_thread_locals() -> bool {
+    !Handle::try_current().is_err_and(|error| error.is_thread_local_destroyed())
 }
 
 fn take_and_run(work: &Mutex<Option<impl FnOnce()>>) {
