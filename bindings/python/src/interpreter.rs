@@ -10,18 +10,48 @@ use std::cell::Cell;
 use std::hint::black_box;
 use std::mem::transmute;
 use std::ptr::null_mut;
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use fencelock_shared::runtime;
 use pyo3::BoundObject;
+use pyo3::exceptions::PyRuntimeWarning;
 use pyo3::ffi::{
-    PyErr_WriteUnraisable, PyFloat_AsDouble, PyGILState_Ensure, PyImport_Import, PyObject,
-    PyObject_CallObject,
+    PyErr_WriteUnraisable, PyFloat_AsDouble, PyGILState_Ensure, PyImport_Import,
+    PyInterpreterState_Get, PyInterpreterState_GetID, PyObject, PyObject_CallObject,
 };
 use pyo3::prelude::*;
 use pyo3::types::{PyString, PyTuple};
 
 type Unary<T> = unsafe extern "C" fn(*mut PyObject) -> T;
 type Binary<T> = unsafe extern "C" fn(*mut PyObject, *mut PyObject) -> T;
+
+thread_local!(static IS_RUST_THREAD: Cell<bool> = const { Cell::new(false) });
+
+/// Warns if another interpreter of this process has imported the module, as under mod_wsgi.
+///
+/// PyO3 shares its classes between interpreters. Since 3.12, each of those numbers the classes for
+/// its own attribute cache, so a second one can call the methods of other classes. An error would
+/// be worse, because uWSGI then sends this application's requests to the first one.
+pub(crate) fn warn_unless_first(py: Python<'_>) -> PyResult<()> {
+    static FIRST: AtomicI64 = AtomicI64::new(-1);
+    // The log's thread imports the package into the main interpreter, but takes no locks there.
+    if py.version_info() < (3, 12) || IS_RUST_THREAD.get() {
+        return Ok(());
+    }
+    // SAFETY: this thread has the GIL, and thus an interpreter.
+    let id = unsafe { PyInterpreterState_GetID(PyInterpreterState_Get()) };
+    match FIRST.compare_exchange(-1, id, Ordering::Relaxed, Ordering::Relaxed) {
+        Err(first) if first != id => {
+            let message =
+                c"another interpreter of this process has imported fencelock, so its calls \
+                can raise TypeError; first give each application its own `WSGIProcessGroup` or \
+                uWSGI instance, and only then set `WSGIApplicationGroup %{GLOBAL}` or uWSGI's \
+                `single-interpreter`";
+            PyErr::warn(py, &py.get_type::<PyRuntimeWarning>(), message, 1)
+        }
+        _ => Ok(()),
+    }
+}
 
 /// Calls a function of `_callbacks.py`.
 pub(crate) fn call<'py>(
@@ -59,8 +89,7 @@ pub(crate) fn write_unraisable(py: Python<'_>, error: PyErr) {
 ///
 /// Otherwise the thread's last release of the GIL would run the destructors of its thread-locals.
 pub(crate) fn keep_thread_locals(_: Python<'_>) {
-    thread_local!(static IS_KEPT: Cell<bool> = const { Cell::new(false) });
-    if !IS_KEPT.replace(true) {
+    if !IS_RUST_THREAD.replace(true) {
         // SAFETY: this thread has the GIL, so the call only counts one more user of its state.
         unsafe { PyGILState_Ensure() };
     }

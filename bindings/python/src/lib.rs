@@ -55,6 +55,7 @@ mod _native {
 
     #[pymodule_init]
     fn init(module: &Bound<'_, PyModule>) -> PyResult<()> {
+        interpreter::warn_unless_first(module.py())?;
         log::install(log_to_python);
         panic::log_panics();
         runtime::reopen();
