@@ -53,7 +53,7 @@ UNRELEASED = re.compile(
 )
 # Each pattern finds our own version in the files that match its key.
 VERSIONS = {
-    "Cargo.toml": r'^(?:fencelock.* )?version = "(.*?)"',
+    "Cargo.toml": r'^(?:fencelock.* )?version = "=?(.*?)"',
     "Cargo.lock": r'^name = "fencelock.*"\nversion = "(.*)"',
     "*/package*.json": r'"name": "fencelock(?:-wasm)?",\s+"version": "(.*)"',
     "*/pom.xml": r"<artifactId>fencelock.*</artifactId>\s+<version>(\d.*)</version>",

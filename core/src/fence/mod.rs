@@ -5,8 +5,6 @@
 //! wait. Your data is therefore safe even if a lease expires while its holder is still working.
 //!
 //! Create the table once, with [`Dialect::create_table`], and then call [`Lock::transaction`].
-//!
-//! [`Fence`] is the protocol without any I/O, on which all bindings build their `transaction`.
 
 pub(crate) mod adapter;
 mod machine;
@@ -14,10 +12,10 @@ mod machine;
 use std::fmt;
 use std::time::Duration;
 
-pub use self::machine::{
-    Action, CONSTRAINT_NAME, DatabaseError, Dialect, Failure, Options, Start, Statement,
-};
+#[doc(hidden)]
+pub use self::machine::{Action, Failure, Options, Start};
 use self::machine::{Attempt, Machine, Moment};
+pub use self::machine::{CONSTRAINT_NAME, DatabaseError, Dialect, Statement};
 use crate::error::{Error, Result};
 use crate::lease::Lease;
 use crate::leases::held_lease::{LeasePin, LeaseState};
@@ -40,6 +38,7 @@ use crate::runtime::clock::Instant;
 ///
 /// Each of these calls returns an [`Action`]. Answer [`Action::Execute`] with
 /// [`executed`](Fence::executed) or [`failed`](Fence::failed), which return the next action.
+#[doc(hidden)]
 pub struct Fence {
     machine: Machine,
     /// The leases of the last attempt.
