@@ -13,15 +13,18 @@ final class LockScope {
 
     private final List<String> names;
     private final int limit;
+    private final boolean isSemaphore;
 
     LockScope(String name, LockOptions options) {
         this.names = Collections.singletonList(Objects.requireNonNull(name, "name"));
         this.limit = limit(options);
+        this.isSemaphore = options.limit != null;
     }
 
     LockScope(Collection<String> names, LockOptions options) {
         this.names = sorted(names);
         this.limit = limit(options);
+        this.isSemaphore = options.limit != null;
     }
 
     private static List<String> sorted(Collection<String> names) {
@@ -59,9 +62,9 @@ final class LockScope {
         return limit;
     }
 
-    /** Returns true for a limit above 1. A reader has no limit. */
+    /** Returns true if the options have a limit, even 1, so that lowering a limit never admits more work. */
     boolean isSemaphore() {
-        return limit > 1 && limit != NO_LIMIT;
+        return isSemaphore;
     }
 
     /** Returns the first name, which represents all of them. */

@@ -36,10 +36,11 @@ import javax.sql.DataSource;
  * holds by thread and name, so two objects of one name share the same count. Threads of one JVM
  * exclude each other just as threads of different JVMs do.
  *
- * <p>With a {@link LockOptions#limit limit} above 1, {@code acquire} and {@code tryAcquire} take a
+ * <p>With a {@link LockOptions#limit limit}, even of 1, {@code acquire} and {@code tryAcquire} take a
  * new permit each time, which belongs to no thread. Use its {@link RustLock}, because {@link
  * #token}, {@link #unlock} and the other methods for the current thread ignore such a permit, and
- * nothing stops a thread from waiting for itself. {@code lock} and {@code tryLock} still re-enter.
+ * nothing stops a thread from waiting for itself. {@code lock}, {@code tryLock} and transactions
+ * still re-enter their own holds.
  *
  * <p>Once a thread has found out about a loss, it can acquire the lock again, even without {@link
  * #unlock}. It finds out from a {@link LockLostException}, from {@link #lost}, or from a query such

@@ -18,7 +18,7 @@ public final class Reentry {
         return lock.client.holdRegistry.depth(lock.scope);
     }
 
-    /** Works like {@link NamedLock#acquire(Duration)}, but even a permit belongs to this thread. */
+    /** Works like {@link NamedLock#acquire(Duration)}, but takes null too, and even a permit belongs to this thread. */
     public static RustLock acquire(NamedLock lock, Duration timeout) {
         return lock.acquire(timeout, true);
     }

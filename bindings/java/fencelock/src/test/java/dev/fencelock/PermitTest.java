@@ -15,6 +15,7 @@ import org.junit.jupiter.params.provider.MethodSource;
 
 /** A semaphore's permits belong to no thread, unless they come from the methods of {@code Lock}. */
 class PermitTest extends TwoClients {
+    private static final LockOptions ONE = LockOptions.defaults().limit(1);
     private static final LockOptions TWO = LockOptions.defaults().limit(2);
 
     @ParameterizedTest
@@ -79,27 +80,33 @@ class PermitTest extends TwoClients {
     }
 
     @Test
-    void g1AcquireAsyncDoesNotReenterALimitOfOne() throws Exception {
+    void g1ALimitOfOneGivesOnePermit() {
         open("memory");
-        NamedLock slot = client.lock("a", LockOptions.defaults().limit(1));
-        RustLock first = slot.acquireAsync().join();
-        CompletableFuture<RustLock> second = slot.acquireAsync();
-        Support.awaitQueued(client, "a", 1);
-        assertFalse(second.isDone());
-        first.close();
-        second.join().close();
+        for (NamedLock slot : List.of(client.lock("a", ONE), client.lockAll(List.of("x", "y"), ONE))) {
+            try (RustLock permit = slot.acquire()) {
+                assertTrue(slot.tryAcquire().isEmpty());
+                assertThrows(LockTimeoutException.class, () -> slot.acquire(Duration.ZERO));
+            }
+        }
     }
 
     @Test
-    void readersAndALimitOfOneReenter() {
+    void aTransactionReentersALimitOfOne() throws Exception {
         open("memory");
-        for (LockOptions options :
-                List.of(LockOptions.defaults().shared(), LockOptions.defaults().limit(1))) {
-            NamedLock lock = client.lock("a", options);
-            try (RustLock outer = lock.acquire();
-                    RustLock inner = lock.tryAcquire().orElseThrow()) {
-                assertEquals(2, lock.holdCount());
-            }
+        NamedLock slot = client.lock("a", ONE.timeout(Support.HANG_TIMEOUT));
+        try (Shop shop = new Shop("h2")) {
+            slot.lock();
+            slot.runInTransaction(shop.database, connection -> assertEquals(2, slot.holdCount()));
+        }
+    }
+
+    @Test
+    void readersReenter() {
+        open("memory");
+        NamedLock lock = client.lock("a", LockOptions.defaults().shared());
+        try (RustLock outer = lock.acquire();
+                RustLock inner = lock.tryAcquire().orElseThrow()) {
+            assertEquals(2, lock.holdCount());
         }
     }
 }

@@ -9,7 +9,6 @@ import dev.fencelock.RustLock;
 import dev.fencelock.TransactionOptions;
 import java.sql.Connection;
 import java.sql.SQLException;
-import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Collection;
 import java.util.List;
@@ -185,8 +184,7 @@ public final class Fence implements AutoCloseable {
         if (held != null) {
             return;
         }
-        Duration timeLeft = machine().timeLeft();
-        held = timeLeft == null ? namedLock.acquire() : namedLock.acquire(timeLeft);
+        held = Reentry.acquire(namedLock, machine().timeLeft());
         if (Reentry.depth(namedLock) > 1) {
             // The thread had the lock before, so another attempt would get the same lease.
             addMachineForLease();
