@@ -46,6 +46,7 @@ public final class ClientOptions {
      * @param limit 1 ms to 1 h; 5 s by default
      * @return these options with this timeout
      */
+    @CheckReturnValue
     public ClientOptions connectTimeout(Duration limit) {
         Objects.requireNonNull(limit, "connectTimeout");
         return new ClientOptions(limit, requestTimeout, textOptions);
@@ -58,6 +59,7 @@ public final class ClientOptions {
      * @param limit 1 ms to 1 h; 2 s by default, or 10 s on MongoDB
      * @return these options with this timeout
      */
+    @CheckReturnValue
     public ClientOptions requestTimeout(Duration limit) {
         Objects.requireNonNull(limit, "requestTimeout");
         return new ClientOptions(connectTimeout, limit, textOptions);
@@ -70,6 +72,7 @@ public final class ClientOptions {
      * @param lazy false by default
      * @return these options with this setting
      */
+    @CheckReturnValue
     public ClientOptions lazy(boolean lazy) {
         return with("lazy", Boolean.toString(lazy));
     }
@@ -81,6 +84,7 @@ public final class ClientOptions {
      *     empty, the key is the name
      * @return these options with this prefix
      */
+    @CheckReturnValue
     public ClientOptions prefix(String prefix) {
         return with("prefix", prefix);
     }
@@ -92,6 +96,7 @@ public final class ClientOptions {
      * @param replicas 0 to 100; 0 by default
      * @return these options with this number
      */
+    @CheckReturnValue
     public ClientOptions replicas(int replicas) {
         return with("replicas", Integer.toString(replicas));
     }
@@ -104,6 +109,7 @@ public final class ClientOptions {
      * @param replicas {@code "auto"}, or a number as for {@link #replicas(int)}
      * @return these options with this value
      */
+    @CheckReturnValue
     public ClientOptions replicas(String replicas) {
         return with("replicas", replicas);
     }
@@ -115,6 +121,7 @@ public final class ClientOptions {
      * @param longest 3 s to 24 h; 30 s by default
      * @return these options with this limit
      */
+    @CheckReturnValue
     public ClientOptions longestTtl(Duration longest) {
         Objects.requireNonNull(longest, "longestTtl");
         return with("longest_ttl_ms", Long.toString(longest.toMillis()));
@@ -126,6 +133,7 @@ public final class ClientOptions {
      * @param collection the name as {@code database.collection}
      * @return these options with this collection
      */
+    @CheckReturnValue
     public ClientOptions collection(String collection) {
         return with("collection", collection);
     }
@@ -136,6 +144,7 @@ public final class ClientOptions {
      * @param root an absolute path
      * @return these options with this root
      */
+    @CheckReturnValue
     public ClientOptions root(String root) {
         return with("root", root);
     }
@@ -148,6 +157,7 @@ public final class ClientOptions {
      * @param layout {@code curator}, {@code kazoo}, {@code curator-rw}, {@code kazoo-rw} or {@code plain}
      * @return these options with this layout
      */
+    @CheckReturnValue
     public ClientOptions nodeLayout(String layout) {
         return with("node_layout", layout);
     }
@@ -159,6 +169,7 @@ public final class ClientOptions {
      * @param file a PEM file
      * @return these options with these CA certificates
      */
+    @CheckReturnValue
     public ClientOptions tlsCa(String file) {
         return with("tls_ca", file);
     }
@@ -170,6 +181,7 @@ public final class ClientOptions {
      * @param key a PEM file with its private key
      * @return these options with this certificate
      */
+    @CheckReturnValue
     public ClientOptions tlsCert(String certificate, String key) {
         return with("tls_cert", certificate).with("tls_key", key);
     }
@@ -180,6 +192,7 @@ public final class ClientOptions {
      * @param username any string; null leaves it unset
      * @return these options with this user name
      */
+    @CheckReturnValue
     public ClientOptions username(String username) {
         return with("username", Objects.toString(username, ""));
     }
@@ -191,6 +204,7 @@ public final class ClientOptions {
      * @param password any string; null leaves it unset
      * @return these options with this password
      */
+    @CheckReturnValue
     public ClientOptions password(String password) {
         return with("password", Objects.toString(password, ""));
     }
@@ -202,6 +216,7 @@ public final class ClientOptions {
      * @param file the path of the file
      * @return these options with this file
      */
+    @CheckReturnValue
     public ClientOptions passwordFile(String file) {
         return with("password_file", file);
     }
@@ -214,6 +229,7 @@ public final class ClientOptions {
      * @param password the password
      * @return these options with these credentials
      */
+    @CheckReturnValue
     public ClientOptions sentinelAuth(String user, String password) {
         Map<String, String> changed = new TreeMap<>(textOptions);
         changed.compute("sentinel_user", (name, earlier) -> user);

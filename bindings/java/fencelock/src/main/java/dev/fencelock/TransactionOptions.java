@@ -33,6 +33,7 @@ public final class TransactionOptions {
      *     NamedLock}, and forever for a {@link RustLock}
      * @return these options with this timeout
      */
+    @CheckReturnValue
     public TransactionOptions timeout(Duration timeout) {
         return new TransactionOptions(timeout, evictStale);
     }
@@ -44,6 +45,7 @@ public final class TransactionOptions {
      * @param evictStale false by default
      * @return these options with this setting
      */
+    @CheckReturnValue
     public TransactionOptions evictStale(boolean evictStale) {
         return new TransactionOptions(timeout, evictStale);
     }
