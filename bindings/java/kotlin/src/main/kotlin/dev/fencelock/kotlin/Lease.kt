@@ -78,7 +78,7 @@ public class Lease internal constructor(
      * Waits for the end of the lease. Returns true if the lease was lost, and false if it was
      * released. A loss is reported by the deadline, even if the server doesn't reply.
      */
-    public suspend fun lost(): Boolean = translateErrors { lease.ended() }
+    public suspend fun awaitLost(): Boolean = translateErrors { lease.ended() }
 
     /**
      * Extends the lease to a full ttl from now. Unlike [check], this function asks the server, so
@@ -169,7 +169,7 @@ public class Lease internal constructor(
         // The body may keep all threads of its own dispatcher busy, so the watch doesn't use that
         // dispatcher. It starts here, because an unconfined body would otherwise run first.
         val watch = launch(Dispatchers.Unconfined, CoroutineStart.UNDISPATCHED) {
-            if (lost()) scope.cancel(LeaseLostCancellation(this@Lease))
+            if (awaitLost()) scope.cancel(LeaseLostCancellation(this@Lease))
         }
         try {
             // The inner scope waits for the body's children while the watch is still running.

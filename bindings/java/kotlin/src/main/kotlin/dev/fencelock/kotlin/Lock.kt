@@ -39,7 +39,7 @@ public class Lock internal constructor(
 
     /**
      * Acquires the lock if it is free and has no waiters, or else returns null. It makes only one
-     * attempt.
+     * attempt. Write `?.use`, because a plain `.use` also runs its block for null, without the lock.
      */
     public suspend fun tryAcquire(): Lease? = awaitLease(lock.tryAcquire())
 
@@ -58,7 +58,7 @@ public class Lock internal constructor(
      * Runs [body] under the lock, in its own [CoroutineScope] as `withTimeout` does.
      *
      * The lock lasts until the body and its child coroutines have ended, so cancel a child that
-     * would run forever, such as one that waits in [Lease.lost].
+     * would run forever, such as one that waits in [Lease.awaitLost].
      *
      * If the lease is lost, the scope is cancelled and [LockLostException] is thrown. If the body
      * fails with another exception, that one is thrown, and the loss is added as suppressed. If the

@@ -67,7 +67,7 @@ internal class CaseRunner(backend: String, directory: Path, scope: CoroutineScop
             "is_lost" to { expect(it, lease(it).isLost) },
             "wait_lost" to { step ->
                 val limit = if (step.has("within_ms")) time(step["within_ms"]) else HANG_TIMEOUT
-                expect(step, withTimeoutOrNull(limit) { lease(step).lost() } ?: false)
+                expect(step, withTimeoutOrNull(limit) { lease(step).awaitLost() } ?: false)
             },
             "remaining" to {
                 within(lease(it).remaining, it["at_least_ms"], it["at_most_ms"])

@@ -80,7 +80,7 @@ class LockTest {
     fun g12ADetachNeitherCancelsNorFailsItsBlock() = test {
         with("memory") { client ->
             val detached = client.lock("a").withLock { lease ->
-                lease.detach().also { assertFalse(lease.lost()) }
+                lease.detach().also { assertFalse(lease.awaitLost()) }
             }
             client.resume(detached).use { assertEquals("a", it.name) }
             awaitFree(client, "a")
@@ -93,7 +93,7 @@ class LockTest {
             // A stall can outlast the short ttl, so the time before the deadline needs a long one.
             val valid = client.lock("b", ttl = 600.seconds, renew = false).acquire()
             val lease = client.lock("a", ttl = 200.milliseconds, renew = false).acquire()
-            assertTrue(lease.lost())
+            assertTrue(lease.awaitLost())
             assertTrue(valid.isHeld)
             assertTrue(valid.remaining > Duration.ZERO)
             valid.check()
@@ -112,7 +112,7 @@ class LockTest {
     fun aReleasedLeaseIsNotLost() = test {
         with("memory") { client ->
             val lease = client.lock("a").acquire()
-            val end = async { lease.lost() }
+            val end = async { lease.awaitLost() }
             lease.release()
             assertFalse(end.await())
             lease.release()
@@ -388,7 +388,7 @@ class LockTest {
                 assertFails<LockLostException> {
                     lost.withLock { lease ->
                         server.freeze()
-                        assertTrue(lease.lost())
+                        assertTrue(lease.awaitLost())
                         awaitCancellation()
                     }
                 }

@@ -38,7 +38,7 @@ internal object Programs {
                     delay(100)
                 }
                 "exit" -> {
-                    GlobalScope.launch { if (lease.lost()) println("lost") }
+                    GlobalScope.launch { if (lease.awaitLost()) println("lost") }
                     println(System.currentTimeMillis())
                     System.exit(0)
                 }
