@@ -159,8 +159,8 @@ impl Lock {
     }
 
     /// As [`crate::Lock::try_acquire`].
-    pub fn try_acquire(&self) -> Result<Option<Lease>> {
-        Ok(self.0.engine()?.block_on(self.0.try_acquire())?.map(Lease))
+    pub fn try_acquire(&self) -> Result<Lease> {
+        self.0.engine()?.block_on(self.0.try_acquire()).map(Lease)
     }
 
     /// Waits for the lock, runs `work` and releases the lock.

@@ -141,12 +141,34 @@ impl Lock {
     /// for up to 30 s or the request timeout, whichever is longer. Cancel-safe like
     /// [`acquire`](Lock::acquire).
     ///
+    /// A taken lock is an error, as in tokio and std, so `?` never continues without the lock. To
+    /// skip your work if the lock is taken, but still notice an outage, check the error's kind:
+    ///
+    /// ```
+    /// # use fencelock::ErrorKind;
+    /// # async fn send_report() {}
+    /// # async fn run(lock: &fencelock::Lock) -> fencelock::Result<()> {
+    /// match lock.try_acquire().await {
+    ///     Ok(lease) => {
+    ///         send_report().await;
+    ///         lease.release().await?;
+    ///     }
+    ///     Err(error) if error.kind() == ErrorKind::Timeout => println!("the lock is taken"),
+    ///     Err(error) => return Err(error), // such as `Unavailable` in an outage
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
     /// # Errors
     ///
-    /// Returns `Unavailable` if the request got no reply, or couldn't be sent in time. The other
-    /// errors are those of [`acquire`](Lock::acquire).
-    pub async fn try_acquire(&self) -> Result<Option<Lease>> {
-        self.acquire_in_mode(AcquireMode::Try, None, pending()).await
+    /// - `Timeout` if the lock isn't free. To save a request, this error doesn't name the holder,
+    ///   and of several names it always shows the first.
+    /// - `Unavailable` if the request got no reply, or couldn't be sent in time.
+    /// - The other errors of [`acquire`](Lock::acquire).
+    pub async fn try_acquire(&self) -> Result<Lease> {
+        let lease = self.acquire_in_mode(AcquireMode::Try, None, pending()).await?;
+        lease.ok_or_else(|| Error::timeout(&self.spec.names[0], Duration::ZERO))
     }
 
     /// Waits for the lock, runs `work` and releases the lock.

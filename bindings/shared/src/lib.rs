@@ -15,3 +15,15 @@ pub mod subscriber;
 mod native;
 #[cfg(not(target_family = "wasm"))]
 pub use native::*;
+
+/// Turns the result of a `try_acquire` into that of the bindings, where a taken lock isn't an error.
+///
+/// # Errors
+///
+/// All errors of the attempt except `Timeout`.
+pub fn unless_taken<T>(tried: fencelock::Result<T>) -> fencelock::Result<Option<T>> {
+    match tried {
+        Err(error) if error.kind() == fencelock::ErrorKind::Timeout => Ok(None),
+        tried => tried.map(Some),
+    }
+}

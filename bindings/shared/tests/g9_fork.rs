@@ -60,7 +60,8 @@ fn clients_work_in_the_child(url: &str) {
     let token = lease.token();
     let succeeded = in_child(|| {
         for client in [client.clone(), Client::connect(url).unwrap()] {
-            assert!(client.lock("g9 new").unwrap().try_acquire().unwrap().is_none());
+            let taken = client.lock("g9 new").unwrap().try_acquire().unwrap_err();
+            assert_eq!(taken.kind(), ErrorKind::Timeout);
             let own = client.lock("g9 of the child").unwrap().acquire().unwrap();
             own.release().unwrap();
             client.close();
@@ -73,7 +74,10 @@ fn clients_work_in_the_child(url: &str) {
         let own = lock.acquire().unwrap();
         let pid = format!("pid={} ", std::process::id());
         assert!(client.inspect("g9 of both").unwrap().metadata.unwrap().contains(&pid));
-        assert!(in_child(|| assert!(lock.try_acquire().unwrap().is_none())));
+        assert!(in_child(|| assert_eq!(
+            lock.try_acquire().unwrap_err().kind(),
+            ErrorKind::Timeout
+        )));
         own.release().unwrap();
     });
     assert!(succeeded);

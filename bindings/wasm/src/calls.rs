@@ -11,6 +11,7 @@ use fencelock::fence::{self, Action, DatabaseError};
 use fencelock::{Client, Error, Lease, Lock, Result};
 use fencelock_shared::javascript::{self, Options, millis};
 use fencelock_shared::model::ToModel;
+use fencelock_shared::unless_taken;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
@@ -127,7 +128,7 @@ pub(crate) fn make(call: Call) -> Result<Value> {
         }
         Call::TryAcquire(id, of, trace) => {
             let lock = get::<Lock>(of).in_trace(&trace.unwrap_or_default());
-            begin(id, async move { Ok(lock.try_acquire().await?.map(add_lease)) })
+            begin(id, async move { unless_taken(lock.try_acquire().await.map(add_lease)) })
         }
         Call::Resume(id, of, detached, trace) => begin_on(id, of, async move |it: &Client| {
             it.resume_unless(&detached, trace.as_deref(), pending()).await.map(add_lease)

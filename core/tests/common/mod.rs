@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use fencelock::{Client, ClientOptions, Lease, Lock, LockOptions};
+use fencelock::{Client, ClientOptions, ErrorKind, Lease, Lock, LockOptions};
 
 mod fixture;
 mod other_process;
@@ -32,6 +32,20 @@ pub(crate) fn lock(client: &Client, name: &str, ttl: Duration) -> Lock {
 /// Returns a fair lock, whose first two waiters go to the backend at once.
 pub(crate) fn fair_lock(client: &Client, name: &str) -> Lock {
     client.lock_with(name, LockOptions::new().fair(true)).expect("valid options")
+}
+
+/// Separates a `try_acquire` that found the lock taken from one that failed.
+pub(crate) fn unless_taken<T>(tried: fencelock::Result<T>) -> fencelock::Result<Option<T>> {
+    match tried {
+        Err(error) if error.kind() == ErrorKind::Timeout => Ok(None),
+        tried => tried.map(Some),
+    }
+}
+
+/// Returns true if a `try_acquire` found the lock taken. Panics at any other error.
+#[track_caller]
+pub(crate) fn is_taken<T>(tried: fencelock::Result<T>) -> bool {
+    unless_taken(tried).expect("a lease or a taken lock").is_none()
 }
 
 pub(crate) const fn ms(n: u64) -> Duration {

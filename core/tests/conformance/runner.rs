@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use fencelock::{
-    Client, ClientOptions, Error, Lease, LeaseEnd, Lock, LockInfo, LockOptions, Token,
+    Client, ClientOptions, Error, ErrorKind, Lease, LeaseEnd, Lock, LockInfo, LockOptions, Token,
 };
 use serde_json::Value;
 use tokio::task::JoinHandle;
@@ -114,7 +114,10 @@ impl Runner {
                 self.store_lease(text(step, "as")?, lease);
             }
             "try_acquire" => {
-                let lease = self.lock(step)?.try_acquire().await?;
+                let lease = match self.lock(step)?.try_acquire().await {
+                    Err(error) if error.kind() == ErrorKind::Timeout => None,
+                    lease => Some(lease?),
+                };
                 if !step.contains_key("error") {
                     expect(step, lease.is_some())?;
                 }

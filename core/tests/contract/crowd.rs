@@ -8,7 +8,8 @@ use futures_util::future::join_all;
 use tokio::task::JoinHandle;
 
 use crate::common::{
-    Fixture, expect_soon, fair_lock, lock, ms, on_each_backend, spawn_waiter, wait_until,
+    Fixture, expect_soon, fair_lock, lock, ms, on_each_backend, spawn_waiter, unless_taken,
+    wait_until,
 };
 
 on_each_backend!(
@@ -131,7 +132,7 @@ async fn a_backlog_of_first_requests_holds_up_no_release_slow(fixture: Fixture) 
     let other = lock(&client, "b", ms(30_000));
     lease.renew().await.unwrap();
     lease.release().await.unwrap();
-    other.try_acquire().await.unwrap().unwrap().release().await.unwrap();
+    other.try_acquire().await.unwrap().release().await.unwrap();
     let _lease = expect_soon("a slot", other.acquire()).await.unwrap();
 }
 
@@ -143,7 +144,8 @@ async fn a_crowd_on_many_names_is_served(fixture: Fixture) {
 
 async fn g5_one_of_a_crowd_of_tries_wins(fixture: Fixture) {
     let lock = fixture.lock("a", ms(30_000)).await;
-    let tries = || join_all((0..2_000).map(|_| async { lock.try_acquire().await.unwrap() }));
+    let tries =
+        || join_all((0..2_000).map(|_| async { unless_taken(lock.try_acquire().await).unwrap() }));
     let leases = Vec::from_iter(expect_soon("the tries", tries()).await.into_iter().flatten());
     assert_eq!(leases.len(), 1);
     assert!(expect_soon("more tries", tries()).await.iter().all(Option::is_none));

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use fencelock::{Client, Error, ErrorKind, LockOptions, Stats};
 
-use crate::common::{Fixture, expect_soon, lock, ms, on_each_backend, spawn_waiter, wait_until};
+use crate::common::{
+    Fixture, expect_soon, is_taken, lock, ms, on_each_backend, spawn_waiter, wait_until,
+};
 
 on_each_backend!(
     #[ignore = "slow: make test-core"]
@@ -110,7 +112,7 @@ async fn stats_count_waits_and_leases_slow(fixture: Fixture) {
     let orders = lock(&client, "orders/42", ms(30_000));
     let first = orders.acquire().await.unwrap();
     let waiting = spawn_waiter(&client, &lock(&client, "orders/42", ms(30_000))).await;
-    assert!(lock(&client, "orders/42", ms(30_000)).try_acquire().await.unwrap().is_none());
+    assert!(is_taken(lock(&client, "orders/42", ms(30_000)).try_acquire().await));
     orders.acquire_timeout(ms(20)).await.unwrap_err();
     let stats = group_stats(&client, "orders");
     assert_eq!((wait_count(&stats, "acquired"), wait_count(&stats, "timeout")), (1, 2));

@@ -7,7 +7,7 @@ use std::path::Path;
 use fencelock::Client;
 use rustix::fs::{AtFlags, CWD, FlockOperation, Timespec, Timestamps, flock, utimensat};
 
-use crate::common::{Fixture, expect_soon, lock, ms, spawn_waiter, wait_until};
+use crate::common::{Fixture, expect_soon, is_taken, lock, ms, spawn_waiter, wait_until};
 
 fn names(directory: &Path) -> Vec<String> {
     let entries = std::fs::read_dir(directory).unwrap();
@@ -247,7 +247,7 @@ async fn g1_the_files_of_a_held_lock_keep_a_recent_modification_time_slow() {
     })
     .await;
     assert!(lease.is_held());
-    assert!(lock(&two, "a", ms(1_000)).try_acquire().await.unwrap().is_none());
+    assert!(is_taken(lock(&two, "a", ms(1_000)).try_acquire().await));
 }
 
 #[tokio::test]
@@ -263,7 +263,7 @@ async fn g1_a_client_whose_files_were_removed_excludes_others_again() {
             }
         }
         let lease = lock(&one, "a", ms(30_000)).acquire().await.unwrap();
-        assert!(lock(&two, "a", ms(30_000)).try_acquire().await.unwrap().is_none());
+        assert!(is_taken(lock(&two, "a", ms(30_000)).try_acquire().await));
         let waiting = spawn_waiter(&two, &lock(&two, "a", ms(30_000))).await;
         lease.release().await.unwrap();
         assert!(expect_soon("the handover", waiting).await.unwrap().token() > lease.token());

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crate::common::{
-    Fixture, OtherProcess, between_processes, expect_soon, ms, on_each_backend, wait_until,
+    Fixture, OtherProcess, between_processes, expect_soon, is_taken, ms, on_each_backend,
+    wait_until,
 };
 
 on_each_backend!(
@@ -84,13 +85,13 @@ async fn g1_two_tasks_on_one_lock_object_exclude_each_other_slow(fixture: Fixtur
     let client = fixture.client().await;
     let shared = client.lock("a").unwrap();
     let lease = shared.acquire().await.unwrap();
-    assert!(shared.try_acquire().await.unwrap().is_none());
+    assert!(is_taken(shared.try_acquire().await));
     let code = shared.acquire_timeout(ms(30)).await.unwrap_err().kind().code();
     assert_eq!(code, "TIMEOUT");
     // The failed attempts did not touch the first lease.
     assert!(lease.is_held());
     lease.release().await.unwrap();
-    assert!(shared.try_acquire().await.unwrap().is_some());
+    assert!(shared.try_acquire().await.unwrap().is_held());
 }
 
 async fn g1_names_that_differ_in_a_byte_do_not_exclude_each_other(fixture: Fixture) {
@@ -101,8 +102,8 @@ async fn g1_names_that_differ_in_a_byte_do_not_exclude_each_other(fixture: Fixtu
     ];
     let mut leases = Vec::new();
     for name in names {
-        let lease = client.lock(name).unwrap().try_acquire().await.unwrap();
-        leases.push(lease.unwrap_or_else(|| panic!("{name:?} is taken by another name")));
+        let lease = client.lock(name).unwrap().try_acquire().await;
+        leases.push(lease.unwrap_or_else(|e| panic!("{name:?} is taken by another name: {e}")));
     }
     for (name, lease) in names.iter().zip(&leases) {
         assert_eq!(client.inspect(name).await.unwrap().owner, Some(lease.owner()));

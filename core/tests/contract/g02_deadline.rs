@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 use fencelock::LockOptions;
 
 use crate::common::{
-    Fixture, OtherProcess, expect_soon, lock, ms, on_each_backend, unless_simulated, wait_until,
+    Fixture, OtherProcess, expect_soon, is_taken, lock, ms, on_each_backend, unless_simulated,
+    wait_until,
 };
 
 on_each_backend!(
@@ -56,7 +57,7 @@ async fn g2_a_lease_is_renewed_for_as_long_as_it_is_held_slow(fixture: Fixture) 
     let start = Instant::now();
     while start.elapsed() < ttl * 2 {
         assert!(lease.is_held());
-        assert!(other.try_acquire().await.unwrap().is_none());
+        assert!(is_taken(other.try_acquire().await));
         tokio::time::sleep(ms(50)).await;
     }
     lease.check().unwrap();

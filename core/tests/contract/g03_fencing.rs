@@ -39,7 +39,7 @@ async fn g3_tokens_rise_over_a_forced_release(fixture: Fixture) {
     let client = fixture.client().await;
     let lease = lock(&client, "a", ms(30_000)).acquire().await.unwrap();
     assert!(fixture.client().await.force_release("a").await.unwrap());
-    let next = lock(&client, "a", ms(30_000)).try_acquire().await.unwrap().unwrap();
+    let next = lock(&client, "a", ms(30_000)).try_acquire().await.unwrap();
     assert!(next.token() > lease.token());
     assert!(!client.force_release("never held").await.unwrap());
 }

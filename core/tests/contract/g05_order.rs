@@ -5,7 +5,9 @@ use std::time::Instant;
 
 use futures_util::future::join_all;
 
-use crate::common::{Fixture, expect_soon, fair_lock, lock, ms, on_each_backend, spawn_waiter};
+use crate::common::{
+    Fixture, expect_soon, fair_lock, is_taken, lock, ms, on_each_backend, spawn_waiter,
+};
 
 on_each_backend!(
     #[ignore = "slow: make test-core"]
@@ -54,7 +56,7 @@ async fn g5_try_and_timeout_zero_never_overtake_a_live_waiter(fixture: Fixture) 
         holder.release().await.unwrap();
         // From here on the lock belongs to the waiter, even if the waiter doesn't know it yet.
         let barging = client.lock(name).unwrap();
-        let tried = barging.try_acquire().await.unwrap().is_some();
+        let tried = !is_taken(barging.try_acquire().await);
         let zero = barging.acquire_timeout(ms(0)).await.err().map(|error| error.kind().code());
         let queued = client.inspect(name).await.unwrap().queue.len();
         if (tried, zero, queued) == (false, Some("TIMEOUT"), 0) {
@@ -70,5 +72,5 @@ async fn g5_timeout_zero_takes_a_free_lock(fixture: Fixture) {
     let lock = fixture.lock("a", ms(30_000)).await;
     let lease = lock.acquire_timeout(ms(0)).await.unwrap();
     lease.release().await.unwrap();
-    assert!(lock.try_acquire().await.unwrap().is_some());
+    assert!(lock.try_acquire().await.unwrap().is_held());
 }

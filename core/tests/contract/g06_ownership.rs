@@ -3,7 +3,9 @@
 use fencelock::{LockOptions, LockState};
 use futures_util::FutureExt;
 
-use crate::common::{Fixture, expect_soon, fair_lock, lock, ms, on_each_backend, wait_until};
+use crate::common::{
+    Fixture, expect_soon, fair_lock, lock, ms, on_each_backend, spawn_waiter, wait_until,
+};
 
 on_each_backend!(
     #[ignore = "slow: make test-core"]
@@ -36,7 +38,7 @@ async fn g6_the_holder_notices_a_forced_release_slow(fixture: Fixture) {
     let lease = lock(&holder, "a", ms(900)).acquire().await.unwrap();
     // The holder finds out at once or at its next renewal.
     assert!(admin.force_release("a").await.unwrap());
-    let next = lock(&admin, "a", ms(30_000)).try_acquire().await.unwrap().unwrap();
+    let next = lock(&admin, "a", ms(30_000)).try_acquire().await.unwrap();
     expect_soon("lost", lease.lost()).await;
     assert_eq!(lease.release().await.unwrap_err().kind().code(), "LOST");
     assert_eq!(admin.inspect("a").await.unwrap().owner, Some(next.owner()));
@@ -47,7 +49,7 @@ async fn g6_a_forced_release_ends_the_clients_own_lease_and_spares_the_next(fixt
     let client = fixture.client().await;
     let unrelated = fair_lock(&client, "b").acquire().await.unwrap();
     let first = fair_lock(&client, "a").acquire().await.unwrap();
-    let next = crate::common::spawn_waiter(&client, &fair_lock(&client, "a")).await;
+    let next = spawn_waiter(&client, &fair_lock(&client, "a")).await;
     assert!(client.force_release("a").await.unwrap());
     assert!(first.is_lost() && unrelated.is_held());
     expect_soon("the lock", next).await.unwrap().release().await.unwrap();
@@ -73,7 +75,7 @@ async fn g6_inspect_shows_holder_and_queue(fixture: Fixture) {
         .await
         .unwrap();
     let waiting = fair_lock(&client, "a");
-    let task = crate::common::spawn_waiter(&client, &waiting).await;
+    let task = spawn_waiter(&client, &waiting).await;
     // 10 ms longer than the time asserted below, because the server's clock measures it.
     tokio::time::sleep(ms(30)).await;
     let info = client.inspect("a").await.unwrap();

@@ -68,7 +68,7 @@ async fn g7_300_acquires_cancelled_at_random_moments_leave_nothing_slow(fixture:
     wait_until("nothing left of the free name", || free_and_unqueued(&client, "free")).await;
     // Another client gets the lock at once.
     for name in ["contended", "free"] {
-        assert!(fixture.lock(name, ms(30_000)).await.try_acquire().await.unwrap().is_some());
+        assert!(fixture.lock(name, ms(30_000)).await.try_acquire().await.unwrap().is_held());
     }
 }
 

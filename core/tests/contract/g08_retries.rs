@@ -20,7 +20,7 @@ async fn g8_a_release_may_be_repeated(fixture: Fixture) {
     let client = fixture.client().await;
     let lease = lock(&client, "a", ms(30_000)).acquire().await.unwrap();
     lease.release().await.unwrap();
-    let next = lock(&client, "a", ms(30_000)).try_acquire().await.unwrap().unwrap();
+    let next = lock(&client, "a", ms(30_000)).try_acquire().await.unwrap();
     lease.release().await.unwrap();
     drop(lease);
     assert!(next.is_held());

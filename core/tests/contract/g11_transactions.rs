@@ -11,7 +11,7 @@ use std::time::Duration;
 use fencelock::fence::{CONSTRAINT_NAME, DatabaseError, Dialect, Statement};
 use fencelock::{Adapter, Error, ErrorKind, LockOptions, TransactionOptions, blocking};
 
-use crate::common::{Fixture, expect_soon, ms, on_each_backend};
+use crate::common::{Fixture, expect_soon, is_taken, ms, on_each_backend};
 
 on_each_backend!(
     g11_the_lock_is_held_during_the_work_and_free_on_return,
@@ -145,11 +145,11 @@ async fn g11_the_lock_is_held_during_the_work_and_free_on_return(fixture: Fixtur
     // The call runs in a task, which requires a future that can move between threads.
     let task = tokio::spawn(async move {
         let checked_work = async |transaction: &mut Transaction, _: &fencelock::Lease| {
-            assert!(other.try_acquire().await?.is_none());
+            assert!(is_taken(other.try_acquire().await));
             work(transaction)
         };
         lock.transaction(adapter, checked_work).await.unwrap();
-        assert!(other.try_acquire().await.unwrap().is_some());
+        assert!(other.try_acquire().await.unwrap().is_held());
     });
     task.await.unwrap();
     assert_eq!(database.take_steps(), "begin fence work fence commit drop");
@@ -216,7 +216,7 @@ mod in_memory {
             let error = lock.transaction(database.clone(), |it, _| work(it)).unwrap_err();
             assert_eq!(error.downcast::<io::Error>().unwrap().to_string(), "EOF");
             assert_eq!(database.take_steps(), steps);
-            lock.try_acquire().unwrap().unwrap().release().unwrap();
+            lock.try_acquire().unwrap().release().unwrap();
         }
     }
 
@@ -263,11 +263,11 @@ mod in_memory {
         let timeout = TransactionOptions::new().timeout(ms(1));
         let call = lock.transaction_with(database.clone(), timeout, async |it, _| work(it));
         assert_eq!(kind(expect_soon("the timeout", call).await), ErrorKind::Timeout);
-        assert!(lock.try_acquire().await.unwrap().is_some());
+        assert!(lock.try_acquire().await.unwrap().is_held());
 
         let lock = blocking_lock(options.timeout(ms(1)));
         assert_eq!(kind(lock.transaction(database, |it, _| work(it))), ErrorKind::Timeout);
-        assert!(lock.try_acquire().unwrap().is_some());
+        assert!(lock.try_acquire().unwrap().is_held());
     }
 
     #[tokio::test]

@@ -9,7 +9,8 @@ use fencelock_testkit::redis::RedisServer;
 use redis::Value;
 
 use crate::common::{
-    OtherProcess, expect_soon, fair_lock, lock, long_timeouts, ms, spawn_waiter, wait_until,
+    OtherProcess, expect_soon, fair_lock, is_taken, lock, long_timeouts, ms, spawn_waiter,
+    wait_until,
 };
 
 /// Sends a command line, as redis-cli would, and returns the reply.
@@ -36,6 +37,20 @@ fn script_calls(server: &RedisServer) -> u64 {
 
 async fn client(server: &RedisServer) -> Client {
     Client::connect(&server.url()).await.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
+async fn g1_a_try_on_a_taken_lock_fails_without_asking_for_the_holder() {
+    let server = RedisServer::start();
+    let client = Client::connect_with(&server.url(), long_timeouts()).await.unwrap();
+    let lock = client.lock("a").unwrap();
+    cli::<()>(&server, "SET fencelock:a theirs");
+    // The first attempt may have to load its script.
+    assert!(is_taken(lock.try_acquire().await));
+    let before = script_calls(&server);
+    assert_eq!(lock.try_acquire().await.unwrap_err().to_string(), "lock \"a\": not free");
+    assert_eq!(script_calls(&server), before + 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -102,7 +117,7 @@ async fn g4_a_silent_connection_fails_only_one_try_slow() {
     proxy.pause_connections();
     let error = lock(&client, "a", ms(30_000)).try_acquire().await.unwrap_err();
     assert_eq!(error.kind().code(), "UNAVAILABLE");
-    assert!(lock(&client, "b", ms(30_000)).try_acquire().await.unwrap().is_some());
+    assert!(lock(&client, "b", ms(30_000)).try_acquire().await.unwrap().is_held());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -324,7 +339,7 @@ async fn g1_a_foreign_lock_blocks_acquires_and_is_left_untouched_slow() {
     let lock = lock(&client, "a", ms(30_000));
     for expiry in ["", " PX 60000"] {
         let _: Value = cli(&server, &format!("SET fencelock:a theirs NX{expiry}"));
-        assert!(lock.try_acquire().await.unwrap().is_none());
+        assert!(is_taken(lock.try_acquire().await));
         assert_eq!(lock.acquire_timeout(ms(50)).await.unwrap_err().kind().code(), "TIMEOUT");
         let info = client.inspect("a").await.unwrap();
         assert_eq!((info.state, info.owner.as_deref()), (LockState::Foreign, Some("theirs")));
@@ -348,7 +363,7 @@ async fn g1_a_foreign_lock_blocks_acquires_and_is_left_untouched_slow() {
     let value: String = cli(&server, "GET fencelock:a");
     assert_eq!(value, "theirs");
     assert!(client.force_release("a").await.unwrap());
-    assert!(lock.try_acquire().await.unwrap().is_some());
+    assert!(lock.try_acquire().await.unwrap().is_held());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

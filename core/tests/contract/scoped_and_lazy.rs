@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use fencelock::{Client, ClientOptions, Error, ErrorKind, LockOptions};
 
-use crate::common::{Fixture, expect_soon, lock, ms, on_each_backend};
+use crate::common::{Fixture, expect_soon, is_taken, lock, ms, on_each_backend};
 
 on_each_backend!(
     g1_with_holds_the_lock_during_its_closure_and_releases_it,
@@ -37,7 +37,7 @@ async fn g1_with_holds_the_lock_during_its_closure_and_releases_it(fixture: Fixt
     let working = scoped.clone();
     let token = tokio::spawn(async move {
         let work = |lease: Arc<fencelock::Lease>| async move {
-            assert!(competing.try_acquire().await?.is_none());
+            assert!(is_taken(competing.try_acquire().await));
             Ok::<_, Error>(lease.token())
         };
         working.with(work).await
@@ -45,7 +45,7 @@ async fn g1_with_holds_the_lock_during_its_closure_and_releases_it(fixture: Fixt
     let token = token.await.unwrap().unwrap();
     let failed = scoped.with(async |_| Err::<(), _>(SaleError::SoldOut)).await;
     assert!(matches!(failed, Err(SaleError::SoldOut)));
-    assert!(scoped.try_acquire().await.unwrap().unwrap().token() > token);
+    assert!(scoped.try_acquire().await.unwrap().token() > token);
 }
 
 async fn g2_with_cancels_its_closure_when_the_lease_is_lost_slow(fixture: Fixture) {
@@ -72,7 +72,7 @@ async fn g2_renew_does_not_shorten_a_lease_after_renew_for_slow(fixture: Fixture
         lease.renew().await.unwrap();
         tokio::time::sleep(ms(3_000)).await;
         assert!(lease.is_held());
-        assert!(fixture.lock("a", ms(30_000)).await.try_acquire().await.unwrap().is_none());
+        assert!(is_taken(fixture.lock("a", ms(30_000)).await.try_acquire().await));
         assert_eq!(lease.renew_for(ms(99)).await.unwrap_err().kind(), ErrorKind::InvalidArgument);
         lease.release().await.unwrap();
     }

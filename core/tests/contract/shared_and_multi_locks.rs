@@ -8,7 +8,8 @@ use fencelock::{Client, LeaseEnd, Lock, LockOptions, LockState};
 use tokio::sync::Barrier;
 
 use crate::common::{
-    Fixture, expect_soon, ms, on_each_backend, spawn_waiter, unless_simulated, wait_until,
+    Fixture, expect_soon, is_taken, ms, on_each_backend, spawn_waiter, unless_simulated,
+    unless_taken, wait_until,
 };
 
 on_each_backend!(
@@ -194,7 +195,7 @@ async fn g1_a_name_is_in_cooldown_until_its_min_hold_is_over_slow(fixture: Fixtu
         assert!(info.ttl_left.unwrap() <= hold);
     }
     let next = fixture.lock("a", TTL).await;
-    let attempt = next.try_acquire().await.unwrap();
+    let attempt = unless_taken(next.try_acquire().await).unwrap();
     assert!(attempt.is_none() || start.elapsed() >= hold);
     drop(attempt);
     // The first waiter polls when the cooldown ends.
@@ -214,7 +215,7 @@ async fn g1_hold_times_of_several_names_start_at_the_last_grant_slow(fixture: Fi
     let options = LockOptions::new().ttl(ttl).renew(false);
     if !fixture.has_session_leases() {
         let job = client.lock_all_with(["a", "b"], options.clone().min_hold(ms(30_000))).unwrap();
-        assert!(job.try_acquire().await.unwrap().is_none());
+        assert!(is_taken(job.try_acquire().await));
         let start = Instant::now();
         wait_until("a free name", || async {
             client.inspect("a").await.unwrap().state == LockState::Free
@@ -244,7 +245,7 @@ async fn g1_several_names_are_held_together_or_not_at_all_slow(fixture: Fixture)
     lease.renew().await.unwrap();
     lease.release().await.unwrap();
     let taken = client.lock("c").unwrap().acquire().await.unwrap();
-    assert!(all.try_acquire().await.unwrap().is_none());
+    assert!(is_taken(all.try_acquire().await));
     assert_eq!(all.acquire_timeout(ms(100)).await.unwrap_err().kind().code(), "TIMEOUT");
     for name in ["a", "b"] {
         let free = client.lock(name).unwrap().acquire_timeout(ms(10_000)).await;
@@ -307,7 +308,7 @@ async fn g5_a_lock_over_several_names_never_deadlocks_with_locks_nested_in_sorte
         !nesting.inspect("order/1").await.unwrap().queue.is_empty()
     })
     .await;
-    let inner = nesting.lock("user/1").unwrap().try_acquire().await.unwrap();
+    let inner = nesting.lock("user/1").unwrap().try_acquire().await;
     inner.expect("the user is free").release().await.unwrap();
     outer.release().await.unwrap();
     expect_soon("both names", both).await.unwrap().release().await.unwrap();

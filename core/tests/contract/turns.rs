@@ -13,7 +13,8 @@ use futures_util::future::{BoxFuture, join_all};
 use tokio::sync::Mutex;
 
 use crate::common::{
-    Fixture, HANG_TIMEOUT, expect_soon, ms, on_each_backend, on_servers, spawn_waiter, wait_until,
+    Fixture, HANG_TIMEOUT, expect_soon, is_taken, ms, on_each_backend, on_servers, spawn_waiter,
+    wait_until,
 };
 
 on_each_backend!(
@@ -125,11 +126,16 @@ async fn g7_close_releases_a_grant_between_two_callers(fixture: Fixture) {
 
 async fn g6_a_client_passes_on_no_grant_that_it_has_revoked(fixture: Fixture) {
     let client = fixture.client().await;
-    let first = unfair(&client).acquire().await.unwrap();
-    let next = waiter(&unfair(&client));
-    assert!(client.force_release("a").await.unwrap());
-    assert_eq!(first.release().await.unwrap_err().kind(), ErrorKind::Lost);
-    assert_ne!(expect_soon("the lock", next).await.unwrap().owner(), first.owner());
+    // The lease of several names isn't marked as lost, so only the end of its turn protects `next`.
+    for lock in [unfair(&client), client.lock_all(["a", "b"]).unwrap()] {
+        let first = lock.acquire().await.unwrap();
+        let next = waiter(&unfair(&client));
+        assert!(client.force_release("a").await.unwrap());
+        assert_eq!(first.release().await.unwrap_err().kind(), ErrorKind::Lost);
+        let next = expect_soon("the lock", next).await.unwrap();
+        assert_ne!(next.owner(), first.owner());
+        next.release().await.unwrap();
+    }
 }
 
 async fn g5_several_names_keep_their_min_hold_next_to_a_local_waiter(fixture: Fixture) {
@@ -217,7 +223,7 @@ async fn g6_an_earlier_caller_cannot_touch_its_successor(fixture: Fixture) {
     assert_eq!(first.renew().await.unwrap_err().kind(), ErrorKind::Lost);
     drop(first);
     expect_soon("the background work", client.settled()).await;
-    assert!(unfair(&other).try_acquire().await.unwrap().is_none());
+    assert!(is_taken(unfair(&other).try_acquire().await));
     next.renew().await.unwrap();
     client.force_close().await;
     assert!(!next.is_held(), "the client still knew the successor");
@@ -233,7 +239,7 @@ async fn g6_concurrent_releases_spare_the_successor(fixture: Fixture) {
             result.unwrap().unwrap();
         }
         lease = Arc::new(next.await.unwrap());
-        assert!(lock.try_acquire().await.unwrap().is_none());
+        assert!(is_taken(lock.try_acquire().await));
     }
 }
 

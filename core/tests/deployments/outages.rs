@@ -26,7 +26,7 @@ async fn check_calls_survive(url: &str, proxy: &Proxy) {
     proxy.close_connections();
     assert_eq!(client.list().await.unwrap().len(), 1);
     proxy.close_connections();
-    let tried = a.try_acquire().await.unwrap().unwrap();
+    let tried = a.try_acquire().await.unwrap();
 
     let waiting = spawn_waiter(&client, &b).await;
     first.release().await.unwrap();

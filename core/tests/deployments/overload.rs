@@ -11,7 +11,7 @@ use tokio::task::block_in_place;
 use tokio::time::sleep;
 
 use super::slow::mongodb_behind_proxy;
-use crate::common::{expect_soon, fair_lock, lock, ms, spawn_waiter, wait_until};
+use crate::common::{expect_soon, fair_lock, is_taken, lock, ms, spawn_waiter, wait_until};
 
 /// Starts an acquire of each lock at once, and returns their errors with the longest time of one.
 async fn burst(
@@ -137,7 +137,7 @@ async fn a_try_gives_up_after_30_seconds_and_still_reports_a_busy_lock() {
     let ((errors, longest), tried) = tokio::join!(burst(locks, Duration::ZERO), behind_the_burst);
     assert!((ms(30_000)..ms(33_000)).contains(&longest), "{longest:?}");
     assert!(errors.iter().all(|error| error.to_string().contains("more calls than")), "{errors:?}");
-    assert!(!errors.is_empty() && tried.unwrap().is_none());
+    assert!(!errors.is_empty() && is_taken(tried));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

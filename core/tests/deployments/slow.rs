@@ -12,7 +12,7 @@ use futures_util::future::{join_all, try_join_all};
 use tokio::task::block_in_place;
 use tokio::time::{sleep, timeout};
 
-use crate::common::{lock, ms, wait_until};
+use crate::common::{is_taken, lock, ms, wait_until};
 
 const TTL: Duration = ms(30_000);
 const REPLY_TIME: Duration = ms(3_000);
@@ -67,8 +67,8 @@ async fn check_a_lease_travels([sender, receiver]: &[Client; 2]) {
 
 /// Checks the calls that only get one request timeout.
 async fn check_short_calls([client, rival]: &[Client; 2]) {
-    let lease = lock(client, "tried", TTL).try_acquire().await.unwrap().unwrap();
-    assert!(lock(rival, "tried", TTL).try_acquire().await.unwrap().is_none());
+    let lease = lock(client, "tried", TTL).try_acquire().await.unwrap();
+    assert!(is_taken(lock(rival, "tried", TTL).try_acquire().await));
     let error = lock(rival, "tried", TTL).acquire_timeout(ms(1)).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Timeout, "{error}");
     assert_eq!(rival.inspect("tried").await.unwrap().state, LockState::Held);

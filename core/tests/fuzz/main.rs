@@ -152,7 +152,7 @@ async fn make_random_calls(rng: &mut Rng, client: &Client, name: &str, mut lease
             (3, _) => drop(call(client.force_release(name)).await),
             (4, Some(lease)) => drop(call(lease.renew()).await),
             (5 | 6, Some(_)) => drop(call(leases.remove(0).release()).await),
-            (7, _) => leases.extend(call(lock.try_acquire()).await.flatten()),
+            (7, _) => leases.extend(call(lock.try_acquire()).await),
             _ => leases.extend(call(lock.acquire()).await),
         }
     }

@@ -46,7 +46,7 @@ async fn redis_replies() {
         let Some(client) = call(Client::connect_with(&url, options)).await else { return };
         // A waiter subscribes, so it receives the messages about handovers.
         let lock = client.lock("a").unwrap();
-        let leases = Vec::from_iter(call(lock.try_acquire()).await.flatten());
+        let leases = Vec::from_iter(call(lock.try_acquire()).await);
         let waiter = tokio::spawn(async move { lock.acquire().await.map(drop) });
         make_random_calls(rng, &client, "a", leases).await;
         client.close().now_or_never();

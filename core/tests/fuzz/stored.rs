@@ -7,7 +7,7 @@ use futures_util::FutureExt;
 use mongodb::bson::{Bson, DateTime, Document, doc};
 use redis::{Commands, Connection};
 
-use crate::common::{Fixture, shared_url, wait_until};
+use crate::common::{Fixture, shared_url, unless_taken, wait_until};
 use crate::mutate::{self, pick};
 use crate::{call, fuzz, lock_options, make_random_calls};
 
@@ -22,7 +22,7 @@ async fn fuzz_stored(fixture: &Fixture, seeds: u64, mut damage: impl AsyncFnMut(
             let Ok(lock) = client.lock_with(name, lock_options(rng).timeout(None)) else {
                 continue;
             };
-            match lock.try_acquire().await.unwrap() {
+            match unless_taken(lock.try_acquire().await).unwrap() {
                 Some(lease) => leases.push(lease),
                 None => {
                     waiters.push(tokio::spawn(async move { lock.acquire().await }));
@@ -39,11 +39,11 @@ async fn fuzz_stored(fixture: &Fixture, seeds: u64, mut damage: impl AsyncFnMut(
         damage(rng, name).await;
         // The damage may have erased the older leases. New leases must still exclude each other,
         // and their tokens must rise.
-        if let Some(first) = call(exclusive.try_acquire()).await.flatten() {
-            let second = call(exclusive.try_acquire()).await.flatten();
+        if let Some(first) = call(exclusive.try_acquire()).await {
+            let second = call(exclusive.try_acquire()).await;
             assert!(second.is_none(), "{first:?} and {second:?} hold the lock");
             call(first.release()).await;
-            let next = call(exclusive.try_acquire()).await.flatten();
+            let next = call(exclusive.try_acquire()).await;
             assert!(next.as_ref().is_none_or(|next| next.token() > first.token()), "{next:?}");
             leases.extend(next);
         }

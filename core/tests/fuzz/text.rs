@@ -3,7 +3,7 @@
 use fencelock::{Client, ClientOptions, ErrorKind, LockOptions};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
-use crate::common::{Fixture, ms};
+use crate::common::{Fixture, ms, unless_taken};
 use crate::mutate::{self, pick, word};
 use crate::{SECRET, call, fuzz};
 
@@ -72,7 +72,7 @@ async fn names_in_memory_files_redis_mongodb_and_zookeeper() {
             let options = LockOptions::new().metadata(mutate::text(rng, "host=a pid=1"));
             match client.lock_with(&name, options) {
                 Ok(lock) => {
-                    let lease = lock.try_acquire().await.unwrap();
+                    let lease = unless_taken(lock.try_acquire().await).unwrap();
                     assert_eq!(lease.is_none(), held.contains_key(&name), "{name:?}");
                     held.extend(lease.map(|lease| (name.clone(), lease)));
                 }

@@ -60,7 +60,7 @@ fn drop_leases(url: &str, name: &str) {
     let lock = fencelock::blocking::Client::connect(url).unwrap().lock(name).unwrap();
     let in_thread = lock.clone();
     std::thread::spawn(move || drop(in_thread.acquire().unwrap())).join().unwrap();
-    let lease = lock.try_acquire().unwrap().expect("the thread's end has released its lease");
+    let lease = lock.try_acquire().expect("the thread's end has released its lease");
     println!("{}", lease.token());
     // The client stays open, so only the exit waits for this release.
     std::mem::forget(lock);

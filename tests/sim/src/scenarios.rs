@@ -145,7 +145,7 @@ async fn missed_releases(world: &Rc<World>) {
     let caller =
         start(world, LockOptions::new().ttl(world.plan.longest_ttl()), async move |lock| {
             for server in 0..servers {
-                let lease = lock.try_acquire().await.expect("all servers are up");
+                let lease = workload::try_acquire(&lock).await.expect("all servers are up");
                 let lease = lease.expect("leftovers: old votes block a free lock");
                 sleep(prompt).await;
                 network::with_link(Process::current(), server, |link| {

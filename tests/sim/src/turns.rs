@@ -111,7 +111,7 @@ async fn silent_successor(world: &Rc<World>) {
         drop(first);
         sleep(MAX_TIME + shared.plan.prompt()).await;
         let rival = start(&shared, options(&shared), async |lock| {
-            let lease = lock.try_acquire().await.expect("all servers are up");
+            let lease = workload::try_acquire(&lock).await.expect("all servers are up");
             assert!(lease.is_some(), "leftovers: an unclaimed grant blocks the lock");
         });
         rival.await;
@@ -164,8 +164,10 @@ async fn undone_grant(world: &Rc<World>) {
         let older_data = shared.servers().nodes[primary].redis.data.clone();
         let lease = lock.acquire().await.expect("the lock is free");
         shared.servers().nodes[primary].redis.data = older_data;
-        let _rival =
-            lock.try_acquire().await.expect("all servers are up").expect("the lock is free");
+        let _rival = workload::try_acquire(&lock)
+            .await
+            .expect("all servers are up")
+            .expect("the lock is free");
         assert!(lease.release().await.is_err(), "hidden loss: a rival had the lock");
     });
     holder.await;

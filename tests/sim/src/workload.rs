@@ -289,11 +289,19 @@ fn new_call(world: &World, client: &Client, work: Work) -> (usize, Lock) {
     (id, lock)
 }
 
+/// Makes one attempt. A taken lock is `None`, because the checks judge it apart from the errors.
+pub(crate) async fn try_acquire(lock: &Lock) -> Result<Option<Lease>, Error> {
+    match lock.try_acquire().await {
+        Err(error) if error.kind() == ErrorKind::Timeout => Ok(None),
+        lease => lease.map(Some),
+    }
+}
+
 async fn acquire(world: &Rc<World>, id: usize, lock: &Lock) -> Option<Lease> {
     let kind = world.call(id).kind;
     let result = match kind {
         CallKind::Acquire => lock.acquire().await.map(Some),
-        CallKind::Try => lock.try_acquire().await,
+        CallKind::Try => try_acquire(lock).await,
         CallKind::Transaction => database::sell(world, lock).await.map(|()| None),
     };
     if matches!(result, Ok(None)) && kind == CallKind::Try {

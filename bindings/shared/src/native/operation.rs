@@ -24,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 use crate::handles::HandleTarget;
 use crate::model::ToModel;
 use crate::runtime::{is_exiting, with_thread_locals};
-use crate::{OpenClient, Runtime, panic};
+use crate::{OpenClient, Runtime, panic, unless_taken};
 
 /// The result of an operation. The binding turns it into an object of the host, on a thread where
 /// the host allows that.
@@ -183,7 +183,7 @@ impl Lock {
         let (lock, client) = (self.lock.in_trace(&trace.unwrap_or_default()), self.client.clone());
         async move {
             client.register()?;
-            Ok(lock.try_acquire().await?.map(|lease| Lease::new(lease, client)))
+            Ok(unless_taken(lock.try_acquire().await)?.map(|lease| Lease::new(lease, client)))
         }
     }
 }

@@ -8,7 +8,7 @@ use mongodb::bson::doc;
 use tokio::sync::Mutex;
 
 use super::*;
-use crate::common::HANG_TIMEOUT;
+use crate::common::{HANG_TIMEOUT, unless_taken};
 
 /// Long enough for an election. Short enough that a lease soon needs a renewal.
 const TTL: Duration = ms(12_000);
@@ -39,7 +39,7 @@ impl Competitor {
         let task = tokio::spawn(async move {
             let mut rejected = 0;
             while !stopped.load(Ordering::Acquire) {
-                match lock.try_acquire().await {
+                match unless_taken(lock.try_acquire().await) {
                     Ok(Some(lease)) => {
                         assert!(!held.is_held(), "two holders at once: {lease:?}");
                         assert!(lease.token() > held.token());

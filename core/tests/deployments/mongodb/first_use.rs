@@ -42,8 +42,8 @@ async fn g8_a_first_write_is_retried_after_a_duplicate_key_error() {
         "errorExtraInfo": { "keyPattern": { "_id": 1 }, "keyValue": { "_id": "a" } },
     };
     tokio::task::block_in_place(|| server.fail_commands(3, fault));
-    let lease = lock(&client, "a", ms(30_000)).try_acquire().await.unwrap();
-    assert!(lease.is_some(), "a free lock");
+    let lease = lock(&client, "a", ms(30_000)).try_acquire().await;
+    assert!(lease.expect("a free lock").is_held());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]

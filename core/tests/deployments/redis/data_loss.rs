@@ -89,7 +89,7 @@ async fn g3_eviction_takes_locks_away_early_and_repeats_no_token() {
         tokio::time::sleep(ms(300)).await;
     }
     assert!(evicted, "the server kept the lock");
-    let next = lock(&second, "a", LONG_TTL).try_acquire().await.unwrap().unwrap();
+    let next = lock(&second, "a", LONG_TTL).try_acquire().await.unwrap();
     assert!(next.token() > lost.token());
     assert_eq!(lost.renew().await.unwrap_err().kind().code(), "LOST");
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use fencelock::{Client, ClientOptions, LockState};
 use fencelock_testkit::redis::RedisPair;
 
-use crate::common::{expect_soon, fair_lock, lock, ms, spawn_waiter, wait_until};
+use crate::common::{expect_soon, fair_lock, lock, ms, spawn_waiter, unless_taken, wait_until};
 
 const LONG_TTL: Duration = Duration::from_secs(30);
 
@@ -150,7 +150,7 @@ async fn g1_g3_a_failover_that_loses_the_grant_repeats_no_token() {
         let mut last = None;
         for round in 0..4 {
             pair.detach_replica();
-            let lost = lock(&holding, "a", LONG_TTL).try_acquire().await;
+            let lost = unless_taken(lock(&holding, "a", LONG_TTL).try_acquire().await);
             // If the replica must acknowledge the grant, the acquire fails here. Then no grant can
             // get lost.
             assert_eq!(lost.is_err(), replicas > 0, "{lost:?}");
@@ -191,7 +191,7 @@ async fn g4_a_client_leaves_a_primary_that_became_a_replica() {
     lease.renew().await.unwrap();
     lock(&client, "free", LONG_TTL).acquire().await.unwrap().release().await.unwrap();
     pair.switch_over();
-    lock(&client, "free", LONG_TTL).try_acquire().await.unwrap().unwrap().release().await.unwrap();
+    lock(&client, "free", LONG_TTL).try_acquire().await.unwrap().release().await.unwrap();
     pair.switch_over();
     lease.release().await.unwrap();
 }

@@ -9,7 +9,7 @@ use fencelock_testkit::redis::{
 };
 use futures_util::future::join_all;
 
-use crate::common::{expect_soon, lock, ms, spawn_waiter, wait_until};
+use crate::common::{expect_soon, is_taken, lock, ms, spawn_waiter, wait_until};
 
 const LONG_TTL: Duration = Duration::from_secs(60);
 /// This hash tag puts all locks on the first node of a cluster, which has the replica.
@@ -50,7 +50,7 @@ async fn freeze_and_kill_the_replica(url: &str, servers: &mut [RedisServer]) {
     let meanwhile = async {
         let error = lock(&client, "tried", LONG_TTL).try_acquire().await.unwrap_err();
         assert_names_the_replica(&error);
-        assert!(lock(&client, "held", LONG_TTL).try_acquire().await.unwrap().is_none());
+        assert!(is_taken(lock(&client, "held", LONG_TTL).try_acquire().await));
         handed_over.release().await.unwrap();
         // Behind the waiters' WAITs, most renewals would take 50 ms or more.
         let mut slow = 0;
@@ -74,7 +74,7 @@ async fn freeze_and_kill_the_replica(url: &str, servers: &mut [RedisServer]) {
     replica.kill();
     expect_soon("the handover", claim).await.unwrap().release().await.unwrap();
     expect_soon("the resume", resume).await.unwrap().unwrap().release().await.unwrap();
-    assert!(lock(&client, "tried", LONG_TTL).try_acquire().await.unwrap().is_some());
+    assert!(lock(&client, "tried", LONG_TTL).try_acquire().await.unwrap().is_held());
 }
 
 /// Kills the primary right after a grant. Its successor has the lease, but no replica.
@@ -119,7 +119,7 @@ async fn acquire_while_the_replica_loads(url: &str, primary: &RedisServer) {
     primary.wait_for_replication_info("state=online,offset=0,");
     let client = connect(url).await.unwrap();
     for _ in 0..20 {
-        let lease = lock(&client, "a", LONG_TTL).try_acquire().await.unwrap().unwrap();
+        let lease = lock(&client, "a", LONG_TTL).try_acquire().await.unwrap();
         lease.release().await.unwrap();
     }
     assert!(primary.query::<String>(&["INFO", "replication"]).contains("online,offset=0,"));
@@ -202,7 +202,7 @@ async fn g4_one_of_two_replicas_is_enough() {
     wait_for_replicas(&mut service.servers[0].blocking_connection(), PREFIX, 2);
     service.servers[1].freeze();
     let client = connect(&service.url()).await.unwrap();
-    assert!(lock(&client, "a", LONG_TTL).try_acquire().await.unwrap().is_some());
+    assert!(lock(&client, "a", LONG_TTL).try_acquire().await.unwrap().is_held());
 }
 
 /// New grants keep coming, so the replica never has the newest write of the client's connection.
@@ -217,7 +217,7 @@ async fn g1_a_lagging_replica_that_joins_later_has_each_granted_lock() {
     link.inject(Direction::Replies, Fault::Delay(ms(200)));
     let acquire = async |n: u64| {
         tokio::time::sleep(ms(40 * n)).await;
-        let lease = lock(&client, &n.to_string(), LONG_TTL).try_acquire().await.unwrap().unwrap();
+        let lease = lock(&client, &n.to_string(), LONG_TTL).try_acquire().await.unwrap();
         let holder: String = replica.query(&["GET", &format!("{PREFIX}{n}")]);
         assert!(holder.contains(&lease.owner()), "{holder}");
     };

@@ -11,7 +11,7 @@ use fencelock_testkit::redis::sentinel::{PASSWORD, SERVICE, connect, query};
 use fencelock_testkit::redis::{RedisSentinel, RedisServer, wait_for_replicas};
 use redis::Value;
 
-use crate::common::{expect_soon, lock, ms, spawn_waiter, wait_until};
+use crate::common::{expect_soon, is_taken, lock, ms, spawn_waiter, wait_until};
 
 /// Longer than a failover takes, even on a busy machine.
 const LONG_TTL: Duration = Duration::from_secs(30);
@@ -140,10 +140,7 @@ async fn g1_after_a_planned_failover_the_old_primary_grants_nothing() {
     let new = Client::connect(&format!("redis://127.0.0.1:{}/", service.primary())).await.unwrap();
     let _lease = lock(&new, "a", LONG_TTL).acquire().await.unwrap();
     tokio::time::sleep(CACHE_EXPIRY_DELAY).await;
-    assert!(
-        lock(&idle, "a", LONG_TTL).try_acquire().await.unwrap().is_none(),
-        "two holders at once"
-    );
+    assert!(is_taken(lock(&idle, "a", LONG_TTL).try_acquire().await), "two holders at once");
 }
 
 /// The old primary is never demoted here, and the sentinel publishes nothing.

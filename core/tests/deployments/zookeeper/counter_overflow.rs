@@ -9,7 +9,7 @@ use fencelock_testkit::zookeeper::ZooKeeperServer;
 use futures_util::future::join_all;
 use zookeeper_client as zk;
 
-use crate::common::{expect_soon, lock, ms, spawn_waiter};
+use crate::common::{expect_soon, is_taken, lock, ms, spawn_waiter};
 
 const NODE: &str = "/fencelock/a";
 
@@ -61,7 +61,7 @@ async fn g5_waiters_from_before_the_counter_limit_are_served_first() {
     let lock = lock(&client, "a", ms(30_000));
     let holder = expect_soon("a lease", lock.acquire()).await.unwrap();
     let waiting = spawn_waiter(&client, &lock).await;
-    assert!(lock.try_acquire().await.unwrap().is_none());
+    assert!(is_taken(lock.try_acquire().await));
     let late = tokio::spawn({
         let lock = lock.clone();
         async move { lock.acquire().await.unwrap() }
@@ -84,7 +84,7 @@ async fn g1_a_foreign_holder_near_the_counter_limit_blocks_acquires() {
     let (_, number) = theirs.create(&prefix, b"", &options).await.unwrap();
     let client = Client::connect(&server.url()).await.unwrap();
     let lock = lock(&client, "a", ms(30_000));
-    assert!(lock.try_acquire().await.unwrap().is_none());
+    assert!(is_taken(lock.try_acquire().await));
     let error = lock.acquire_timeout(ms(300)).await.unwrap_err();
     assert_eq!(error.kind().code(), "TIMEOUT", "{error}");
     theirs.delete(&format!("{prefix}{number}"), None).await.unwrap();

@@ -6,7 +6,7 @@ use fencelock::{Client, LockState, Safety};
 use fencelock_testkit::zookeeper::ZooKeeperServer;
 use zookeeper_client as zk;
 
-use crate::common::{expect_soon, lock, ms, spawn_waiter};
+use crate::common::{expect_soon, is_taken, lock, ms, spawn_waiter};
 
 fn hosts() -> String {
     let url = crate::common::shared_url("ZOOKEEPER");
@@ -49,7 +49,7 @@ async fn missing_permissions_are_reported_at_acquire_and_never_first_at_release(
         let client = client("", "/?fl.root=/").await;
         for result in [
             lock(&client, name, ms(30_000)).acquire().await,
-            lock(&client, name, ms(30_000)).try_acquire().await.map(Option::unwrap),
+            lock(&client, name, ms(30_000)).try_acquire().await,
         ] {
             let error = result.unwrap_err();
             assert_eq!(error.kind().code(), "AUTH_FAILED", "{permissions:?}: {error}");
@@ -135,7 +135,7 @@ async fn with_credentials_all_nodes_are_for_that_user_alone() {
     let authorized = client("anna:se%3Acret@", &path).await;
     let lease = lock(&authorized, "a", ms(30_000)).acquire().await.unwrap();
     let same = client("anna:se%3Acret@", &path).await;
-    assert!(lock(&same, "a", ms(30_000)).try_acquire().await.unwrap().is_none());
+    assert!(is_taken(lock(&same, "a", ms(30_000)).try_acquire().await));
     for user in ["", "anna:hunter2@", "bob:se%3Acret@"] {
         let unauthorized = client(user, &path).await;
         let error = lock(&unauthorized, "a", ms(30_000)).acquire().await.unwrap_err();

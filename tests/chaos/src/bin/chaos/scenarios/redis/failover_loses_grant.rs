@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail, ensure};
 use fencelock::{Client, ErrorKind, Lease, Lock, LockOptions};
 use fencelock_chaos::clock::ms;
+use fencelock_shared::unless_taken;
 use fencelock_testkit::proxy::Proxy;
 use fencelock_testkit::redis::{RedisServer, wait_for_replicas};
 
@@ -245,7 +246,8 @@ impl Series {
     ) -> Result<()> {
         if kept && let Some(lease) = &held {
             // Other clients see that the lock is held, and its holder can still renew it.
-            if retry_while_unavailable(|| self.other.try_acquire()).await?.is_some() {
+            let attempt = || async { unless_taken(self.other.try_acquire().await) };
+            if retry_while_unavailable(attempt).await?.is_some() {
                 tally.overlaps += u32::from(lease.is_held());
                 tally
                     .violations
@@ -290,7 +292,7 @@ impl Series {
 
     /// Tries once to take the lock, and counts a rejection for lack of a replica.
     async fn try_once(&self, tally: &mut Tally) -> Result<Option<Lease>> {
-        match self.holder.try_acquire().await {
+        match unless_taken(self.holder.try_acquire().await) {
             Ok(lease) => {
                 ensure!(lease.is_some(), "the lock is not free");
                 Ok(lease)
