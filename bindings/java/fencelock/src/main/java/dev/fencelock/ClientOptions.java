@@ -41,7 +41,8 @@ public final class ClientOptions {
     }
 
     /**
-     * Sets the timeout for the first connection, also within a lazy client's acquire.
+     * Returns a copy with the timeout for the first connection, also within a lazy client's
+     * acquire.
      *
      * @param limit 1 ms to 1 h; 5 s by default
      * @return these options with this timeout
@@ -53,8 +54,8 @@ public final class ClientOptions {
     }
 
     /**
-     * Sets the timeout of one request, and thus of {@code tryAcquire}. Calls with more time retry
-     * the request.
+     * Returns a copy with the timeout of one request, and thus of {@code tryAcquire}. Calls with
+     * more time retry the request.
      *
      * @param limit 1 ms to 1 h; 2 s by default, or 10 s on MongoDB
      * @return these options with this timeout
@@ -66,8 +67,8 @@ public final class ClientOptions {
     }
 
     /**
-     * Makes {@code connect} return at once and connect on the first request, so that a service can
-     * start before its server.
+     * Returns a copy that makes {@code connect} return at once and connect on the first request, so
+     * that a service can start before its server.
      *
      * @param lazy false by default
      * @return these options with this setting
@@ -78,7 +79,7 @@ public final class ClientOptions {
     }
 
     /**
-     * Sets the key prefix (Redis).
+     * Returns a copy with the key prefix (Redis).
      *
      * @param prefix a string without NUL, and without braces or with one cluster hash tag; if it is
      *     empty, the key is the name
@@ -90,8 +91,8 @@ public final class ClientOptions {
     }
 
     /**
-     * Sets the number of replicas that must acknowledge an acquire or a renewal before it counts
-     * (Redis).
+     * Returns a copy with the number of replicas that must acknowledge an acquire or a renewal
+     * before it counts (Redis).
      *
      * @param replicas 0 to 100; 0 by default
      * @return these options with this number
@@ -102,9 +103,9 @@ public final class ClientOptions {
     }
 
     /**
-     * Sets the replicas as {@code fl.replicas} does in a URL (Redis). With {@code "auto"}, an
-     * acquire waits for one replica if any is online and has reported its progress, and renewals
-     * never wait.
+     * Returns a copy with the replicas, given as for {@code fl.replicas} in a URL (Redis). With
+     * {@code "auto"}, an acquire waits for one replica if any is online and has reported its
+     * progress, and renewals never wait.
      *
      * @param replicas {@code "auto"}, or a number as for {@link #replicas(int)}
      * @return these options with this value
@@ -115,8 +116,8 @@ public final class ClientOptions {
     }
 
     /**
-     * Sets the longest ttl that a lock may have (Redis quorum). A restarted or flushed server
-     * doesn't vote for this long, so all clients of the servers need the same value.
+     * Returns a copy with the longest ttl that a lock may have (Redis quorum). A restarted or
+     * flushed server doesn't vote for this long, so all clients of the servers need the same value.
      *
      * @param longest 3 s to 24 h; 30 s by default
      * @return these options with this limit
@@ -128,7 +129,7 @@ public final class ClientOptions {
     }
 
     /**
-     * Sets the collection that keeps the locks (MongoDB).
+     * Returns a copy with the collection that keeps the locks (MongoDB).
      *
      * @param collection the name as {@code database.collection}
      * @return these options with this collection
@@ -139,7 +140,7 @@ public final class ClientOptions {
     }
 
     /**
-     * Sets the parent node of the locks (ZooKeeper), below the chroot of the URL.
+     * Returns a copy with the parent node of the locks (ZooKeeper), below the chroot of the URL.
      *
      * @param root an absolute path
      * @return these options with this root
@@ -150,9 +151,9 @@ public final class ClientOptions {
     }
 
     /**
-     * Sets the naming scheme for the nodes of waiters (ZooKeeper). Only libraries with the same
-     * scheme exclude each other. Once you set it, a lock's name can't contain {@code /} or {@code %},
-     * so the parents of the lock's node belong in {@link #root}.
+     * Returns a copy with the naming scheme for the nodes of waiters (ZooKeeper). Only libraries
+     * with the same scheme exclude each other. Once you set it, a lock's name can't contain
+     * {@code /} or {@code %}, so the parents of the lock's node belong in {@link #root}.
      *
      * @param layout {@code curator}, {@code kazoo}, {@code curator-rw}, {@code kazoo-rw} or {@code plain}
      * @return these options with this layout
@@ -163,8 +164,8 @@ public final class ClientOptions {
     }
 
     /**
-     * Sets the CA certificates that verify the server, in place of the system's (Redis and
-     * ZooKeeper with TLS).
+     * Returns a copy with the CA certificates that verify the server, in place of the system's
+     * (Redis and ZooKeeper with TLS).
      *
      * @param file a PEM file
      * @return these options with these CA certificates
@@ -175,7 +176,7 @@ public final class ClientOptions {
     }
 
     /**
-     * Sets the client certificate (Redis and ZooKeeper with TLS).
+     * Returns a copy with the client certificate (Redis and ZooKeeper with TLS).
      *
      * @param certificate a PEM file with the certificate and its intermediate certificates
      * @param key a PEM file with its private key
@@ -187,7 +188,8 @@ public final class ClientOptions {
     }
 
     /**
-     * Sets the user name for the servers, which replaces the one in the URL unless it is empty.
+     * Returns a copy with the user name for the servers, which replaces the one in the URL unless
+     * it is empty.
      *
      * @param username any string; null leaves it unset
      * @return these options with this user name
@@ -198,8 +200,8 @@ public final class ClientOptions {
     }
 
     /**
-     * Sets the password for the servers, which replaces the one in the URL unless it is empty. It
-     * needs no percent-encoding, and never appears in a message.
+     * Returns a copy with the password for the servers, which replaces the one in the URL unless it
+     * is empty. It needs no percent-encoding, and never appears in a message.
      *
      * @param password any string; null leaves it unset
      * @return these options with this password
@@ -210,8 +212,8 @@ public final class ClientOptions {
     }
 
     /**
-     * Sets a file with the password, which replaces a password in the URL. The file is reread for
-     * each new connection, like the TLS files.
+     * Returns a copy with a file with the password, which replaces a password in the URL. The file
+     * is reread for each new connection, like the TLS files.
      *
      * @param file the path of the file
      * @return these options with this file
@@ -222,8 +224,8 @@ public final class ClientOptions {
     }
 
     /**
-     * Sets the credentials for the sentinels (Redis), since those in the URL are for the Redis
-     * servers themselves.
+     * Returns a copy with the credentials for the sentinels (Redis), since those in the URL are for
+     * the Redis servers themselves.
      *
      * @param user the user; null if the sentinels only ask for a password
      * @param password the password

@@ -9,8 +9,8 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
 
 /**
- * Counts the holds of each thread and name of one client. Two lock objects of one name share the
- * same count.
+ * Counts the holds of each thread and name of one client. Two lock objects of one name and limit
+ * share the same count.
  *
  * <p>A thread may never unlock a lost lease, so a new lease can replace the lost one. The lost lease
  * returns after the new one's release, because an outer call may still have a hold on it.

@@ -33,14 +33,15 @@ import javax.sql.DataSource;
  *
  * <p>The lock is reentrant, but a thread that holds a shared lock gets an {@link
  * InvalidArgumentException} if it waits for an exclusive one of the same name. The client counts
- * holds by thread and name, so two objects of one name share the same count. Threads of one JVM
- * exclude each other just as threads of different JVMs do.
+ * holds by thread and name, so two objects of one name and limit share the same count. Threads of
+ * one JVM exclude each other just as threads of different JVMs do.
  *
  * <p>With a {@link LockOptions#limit limit}, even of 1, {@code acquire} and {@code tryAcquire} take a
  * new permit each time, which belongs to no thread. Use its {@link RustLock}, because {@link
  * #token}, {@link #unlock} and the other methods for the current thread ignore such a permit, and
  * nothing stops a thread from waiting for itself. {@code lock}, {@code tryLock} and transactions
- * still re-enter their own holds.
+ * still re-enter their own holds, but not a permit, so begin a permit's transaction on its {@link
+ * RustLock}.
  *
  * <p>Once a thread has found out about a loss, it can acquire the lock again, even without {@link
  * #unlock}. It finds out from a {@link LockLostException}, from {@link #lost}, or from a query such

@@ -18,7 +18,10 @@ public final class Reentry {
         return lock.client.holdRegistry.depth(lock.scope);
     }
 
-    /** Works like {@link NamedLock#acquire(Duration)}, but takes null too, and even a permit belongs to this thread. */
+    /**
+     * Works like {@link NamedLock#acquire(Duration)}, but even a permit belongs to this thread. For a
+     * {@code timeout} of null, the lock's own applies.
+     */
     public static RustLock acquire(NamedLock lock, Duration timeout) {
         return lock.acquire(timeout, true);
     }

@@ -24,7 +24,8 @@ public final class TransactionOptions {
     }
 
     /**
-     * Limits the wait for the lock and for an earlier holder's transaction, but not your work.
+     * Returns a copy that limits the wait for the lock and for an earlier holder's transaction, but
+     * not your work.
      *
      * <p>The wait for a connection counts too, but JDBC can't interrupt that wait, so set your
      * pool's own limit, such as HikariCP's {@code connectionTimeout}.
@@ -39,8 +40,9 @@ public final class TransactionOptions {
     }
 
     /**
-     * Ends the database session of a holder that has lost the lock and then blocks the fence for a
-     * second, so that its transaction rolls back. This has no effect on SQLite and H2.
+     * Returns a copy that ends the database session of a holder that has lost the lock and then
+     * blocks the fence for a second, so that its transaction rolls back. This has no effect on
+     * SQLite and H2.
      *
      * @param evictStale false by default
      * @return these options with this setting

@@ -80,6 +80,18 @@ class PermitTest extends TwoClients {
     }
 
     @Test
+    void g1AcquireAsyncDoesNotReenterALimitOfOne() throws Exception {
+        open("memory");
+        NamedLock slot = client.lock("a", ONE);
+        RustLock first = slot.acquireAsync().join();
+        CompletableFuture<RustLock> second = slot.acquireAsync();
+        Support.awaitQueued(client, "a", 1);
+        assertFalse(second.isDone());
+        first.close();
+        second.join().close();
+    }
+
+    @Test
     void g1ALimitOfOneGivesOnePermit() {
         open("memory");
         for (NamedLock slot : List.of(client.lock("a", ONE), client.lockAll(List.of("x", "y"), ONE))) {

@@ -7,9 +7,13 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import java.net.URI;
 import java.time.Duration;
 import java.util.List;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
@@ -125,7 +129,7 @@ class RedissonHabitsTest extends TwoClients {
 
     @ParameterizedTest
     @MethodSource("dev.fencelock.Support#backends")
-    void g1AThreadLocksAfreshAfterItsOwnForcedRelease(String backend) {
+    void g1AThreadTakesANewLeaseAfterItsOwnForcedRelease(String backend) {
         NamedLock lock = open(backend);
         lock.lock();
         assertTrue(client.forceRelease("a"));
@@ -135,6 +139,18 @@ class RedissonHabitsTest extends TwoClients {
         Thread.currentThread().interrupt();
         assertTrue(client.forceRelease("a"));
         assertTrue(Thread.interrupted());
+    }
+
+    @ParameterizedTest
+    @MethodSource("dev.fencelock.Support#backends")
+    void g1AThreadDoesNotReenterALeaseThatAnotherThreadForced(String backend) {
+        NamedLock lock = open(backend);
+        lock.lock();
+        assertTrue(CompletableFuture.supplyAsync(() -> client.forceRelease("a"), work -> new Thread(work).start())
+                .join());
+        assertThrows(LockLostException.class, lock::lock);
+        lock.lock();
+        assertFalse(other.lock("a").tryLock());
     }
 
     @Test
@@ -161,6 +177,28 @@ class RedissonHabitsTest extends TwoClients {
         write.unlock();
         assertFalse(write.isHeldByCurrentThread());
         assertTrue(read.isHeldByCurrentThread());
+    }
+
+    /** Is slow, because a quorum only waits briefly for its last server. */
+    @Test
+    @Tag("slow")
+    void isLockedBelievesItsRenewalAfterAServerOfAQuorumHasLostItsData() throws Exception {
+        try (RedisServer first = new RedisServer();
+                RedisServer second = new RedisServer();
+                RedisServer third = new RedisServer()) {
+            String hosts = Stream.of(first, second, third)
+                    .map(server -> URI.create(server.url).getAuthority())
+                    .collect(Collectors.joining(","));
+            try (Fencelock quorum = Fencelock.connect("redis-quorum://" + hosts + "/")) {
+                NamedLock lock = quorum.lock("a");
+                RedisServer.command(first.url, "SET", "fencelock:a", "theirs");
+                lock.lock();
+                RedisServer.command(first.url, "DEL", "fencelock:a");
+                RedisServer.command(second.url, "FLUSHALL");
+                assertTrue(lock.isLocked());
+                lock.unlock();
+            }
+        }
     }
 
     @Test
