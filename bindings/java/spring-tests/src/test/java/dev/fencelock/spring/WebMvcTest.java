@@ -30,6 +30,7 @@ import org.junit.jupiter.api.extension.ExtendWith;
 import org.springframework.aop.framework.ProxyFactory;
 import org.springframework.beans.factory.annotation.Autowired;
 import org.springframework.beans.factory.annotation.Value;
+import org.springframework.boot.SpringBootVersion;
 import org.springframework.boot.test.system.CapturedOutput;
 import org.springframework.boot.test.system.OutputCaptureExtension;
 import org.springframework.context.annotation.Bean;
@@ -196,13 +197,14 @@ class WebMvcTest {
         }
     }
 
-    /** Spring Boot 3.5 also takes a database's broken connection for a client that has left, even without a lock. */
+    /** Spring Boot 3.5.0 to 3.5.10 also take a database's broken connection for a client that has left. */
     @Test
     void aFenceOnABrokenConnectionFailsTheRequestLikeAnyOtherStatement() throws IOException {
         try (Database database = new Database("h2")) {
             app.with(App.JDBC).set("spring.datasource.url=" + database.url, "logging.level.root=off");
             app.beans(Sales.class).start();
-            assertThat(status("/plain", "order")).isEqualTo(App.BOOT == 3 ? 200 : 500);
+            boolean hidesTheError = SpringBootVersion.getVersion().matches("3\\.5\\.(\\d|10)");
+            assertThat(status("/plain", "order")).isEqualTo(hidesTheError ? 200 : 500);
             assertThat(status("/fenced", "order")).isEqualTo(status("/plain", "order"));
         }
     }
