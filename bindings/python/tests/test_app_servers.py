@@ -3,6 +3,7 @@ forks."""
 
 import contextlib
 import os
+import re
 import signal
 import socket
 import subprocess
@@ -90,20 +91,25 @@ def service(
         assert client.inspect(name).state == "free"
 
 
-def run(service: Path, *command: str) -> "subprocess.Popen[bytes]":
-    """Starts a server in its own process group."""
-    return subprocess.Popen([sys.executable, "-m", *command], cwd=service, start_new_session=True)
-
-
-def end(server: "subprocess.Popen[bytes]") -> None:
-    """Ends the server as its operator does, and then kills the remaining processes."""
-    server.send_signal(signal.SIGTERM)
+@contextlib.contextmanager
+def running(service: Path, *command: str) -> Iterator["subprocess.Popen[bytes]"]:
+    """Runs a server during the block, stops it as its operator does, and then checks its log."""
+    words = [sys.executable, "-m", *command]
+    with (service / "log").open("w") as log:
+        server = subprocess.Popen(
+            words, cwd=service, stdout=log, stderr=log, start_new_session=True
+        )
     try:
+        yield server
+        server.send_signal(signal.SIGTERM)
         assert server.wait(60) in (0, -signal.SIGTERM)
     finally:
         # macOS rejects a signal to a group that only has zombies.
         with contextlib.suppress(ProcessLookupError, PermissionError):
             os.killpg(server.pid, signal.SIGKILL)
+        server.wait()
+        print(text := (service / "log").read_text())  # pytest shows this after a failure
+    assert not re.search("panicked|PanicException|bug in fencelock", text)
 
 
 def request_all(server: "subprocess.Popen[bytes]", port: int, *paths: str) -> None:
@@ -129,28 +135,20 @@ def request_all(server: "subprocess.Popen[bytes]", port: int, *paths: str) -> No
 def test_gunicorn_serves_one_request_at_a_time(service: Path, workers: str) -> None:
     port = free_port()
     options = ["--preload", "--workers=4", f"--worker-class={workers}", f"--bind=127.0.0.1:{port}"]
-    server = run(service, "gunicorn", *options, "--log-level=warning", "service:application")
-    try:
+    options += ["--log-level=warning"]
+    with running(service, "gunicorn", *options, "service:application") as server:
         request_all(server, port, "")
-    finally:
-        end(server)
 
 
 def test_uvicorn_with_fastapi_serves_one_request_at_a_time(service: Path) -> None:
     port = free_port()
-    server = run(service, "uvicorn", f"--port={port}", "--log-level=warning", "asgi:app")
-    try:
+    with running(service, "uvicorn", f"--port={port}", "--log-level=warning", "asgi:app") as server:
         request_all(server, port, "", "blocking")
-    finally:
-        end(server)
 
 
 def test_celery_runs_one_task_at_a_time(service: Path) -> None:
-    worker = run(service, "celery", "-A", "tasks", "worker", "--pool=prefork", "--concurrency=4")
-    try:
+    with running(service, "celery", "-A", "tasks", "worker", "--pool=prefork", "--concurrency=4"):
         send = f"import tasks\nfor _ in range({REQUESTS}): tasks.sell.delay()"
         subprocess.run([sys.executable, "-c", send], cwd=service, check=True)
         done = service / "done"
         wait_until(lambda: done.exists() and len(done.read_text()) == 2 * REQUESTS, 120)
-    finally:
-        end(worker)

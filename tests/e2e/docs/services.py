@@ -17,6 +17,9 @@ import programs
 
 Process = subprocess.Popen[bytes]
 
+# A panic shows as Rust's message, as PyO3's exception, or as an internal error.
+PANIC = re.compile("panicked|PanicException|bug in fencelock")
+
 
 def wait_until(condition: Callable[[], object], limit: float = programs.LIMIT) -> None:
     end = time.monotonic() + limit
@@ -41,11 +44,13 @@ class Service:
     def __init__(self, folder: Path) -> None:
         shutil.copytree(programs.STUBS, folder, dirs_exist_ok=True)
         (folder / "events").touch()
+        (folder / "log").touch()
         self.folder = folder
         self.prefix = f"{uuid.uuid4().hex}:"
         self.url = f"{programs.server('redis')}?fl.prefix={self.prefix}"
         self.rival = fencelock.connect(self.url)
         self.processes: list[Process] = []
+        self.servers: list[Process] = []
 
     def write(self, file: str, *parts: str) -> None:
         """Writes a program whose locks are on the tests' Redis, below this service's prefix."""
@@ -54,11 +59,24 @@ class Service:
         (self.folder / file).write_text(code)
 
     def start(self, *command: str) -> Process:
-        self.processes.append(subprocess.Popen(command, cwd=self.folder, start_new_session=True))
-        return self.processes[-1]
+        with (self.folder / "log").open("a") as log:
+            process = subprocess.Popen(
+                command, cwd=self.folder, stdout=log, stderr=log, start_new_session=True
+            )
+        self.processes.append(process)
+        return process
+
+    def serve(self, *command: str) -> Process:
+        """Starts an application server. `close` stops it with TERM, so that its exit runs too."""
+        self.servers.append(self.start(*command))
+        return self.servers[-1]
 
     def python(self, *arguments: str) -> Process:
         return self.start(sys.executable, *arguments)
+
+    def log(self) -> str:
+        """Returns the output of all processes."""
+        return (self.folder / "log").read_text(errors="replace")
 
     def reports(self) -> list[list[str]]:
         """Returns each event with the id of its process."""
@@ -83,10 +101,21 @@ class Service:
     def state(self, name: str) -> str:
         return self.rival.inspect(name).state
 
+    def stop_servers(self) -> None:
+        self.proceed()
+        for server in self.servers:
+            server.terminate()
+            server.wait(programs.LIMIT)
+
     def close(self) -> None:
-        for process in self.processes:
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(process.pid, signal.SIGKILL)
-            process.wait()
-        self.rival.close()
-        print(self.reports())  # pytest shows this after a failure
+        """Ends all processes, and fails if any has logged a panic."""
+        try:
+            self.stop_servers()
+        finally:
+            for process in self.processes:
+                with contextlib.suppress(ProcessLookupError):
+                    os.killpg(process.pid, signal.SIGKILL)
+                process.wait()
+            self.rival.close()
+            print(self.reports(), self.log(), sep="\n")  # pytest shows this after a failure
+        assert not PANIC.search(self.log()), "the log shows a panic"

@@ -74,7 +74,9 @@ def call(service: Service, recipe: Recipe, calls: str, ttl: int = 300) -> None:
 
 
 def start_worker(service: Service) -> Process:
-    return service.python("-m", "celery", "-A", "page", "worker", "--pool=prefork", "-c2")
+    return service.serve(
+        sys.executable, "-m", "celery", "-A", "page", "worker", "--pool=prefork", "-c2"
+    )
 
 
 @each_recipe

@@ -155,12 +155,10 @@ def test_a_node_leader_campaigns_again_after_the_loss_has_aborted_its_work(
     assert leader.poll() is None
 
 
-def test_an_error_of_its_work_ends_a_node_leader(
-    service: Service, capfd: pytest.CaptureFixture[str]
-) -> None:
+def test_an_error_of_its_work_ends_a_node_leader(service: Service) -> None:
     leader = start_node_leader(service, "throw new RangeError('no such unit')")
     assert leader.wait(programs.LIMIT) == 1
-    assert "RangeError: no such unit" in capfd.readouterr().err
+    assert "RangeError: no such unit" in service.log()
     assert service.events("begin") == ["begin"]
     assert service.state(LEADER) == "free"
 

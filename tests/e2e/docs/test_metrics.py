@@ -5,6 +5,7 @@ import json
 import os
 import signal
 import socket
+import sys
 import sysconfig
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -72,7 +73,7 @@ class Workers:
         service.write("gunicorn.conf.py", hooks)
         self.service, self.port = service, free_port()
         arguments = [*command.format(self.port).split(), f"--workers={WORKERS}"]
-        self.process = service.python("-m", *arguments)
+        self.process = service.serve(sys.executable, "-m", *arguments)
         wait_until(lambda: listens(self.port))
 
     @contextmanager
@@ -163,14 +164,16 @@ IN_POSTFORK = "from uwsgidecorators import postfork; postfork(register)"
 UWSGI_WARNING = "register was called before uWSGI's fork"
 
 
-def start_uwsgi(service: Service, options: str, *code: str) -> int:
-    """Starts uWSGI with its log in the file `log`, and returns its port."""
-    service.write("app.py", UWSGI_APP, *code)
+def start_uwsgi(service: Service, options: str, *code: str, app: str = UWSGI_APP) -> int:
+    """Starts uWSGI, and returns its port."""
+    service.write("app.py", app, *code)
     port = free_port()
     # uWSGI has its own Python, which can import these packages whatever its version is.
     packages = sysconfig.get_path("platlib")
-    command = f"uwsgi --http-socket=127.0.0.1:{port} --module=app --logto=log --enable-threads"
-    service.start(*f"{command} --processes=2 --pythonpath={packages} {options}".split())
+    command = f"uwsgi --http-socket=127.0.0.1:{port} --module=app --die-on-term --enable-threads"
+    # A process that is just starting can miss the stop, and would otherwise get 60 s.
+    command += " --worker-reload-mercy=20 --mule-reload-mercy=20"
+    service.serve(*f"{command} --processes=2 --pythonpath={packages} {options}".split())
     wait_until(lambda: listens(port))
     return port
 
@@ -184,8 +187,7 @@ def test_before_uwsgis_fork_register_warns_once_and_starts_no_thread(
     process = Path(f"/proc/{service.processes[0].pid}")
     names = [name.read_text() for name in process.glob("task/*/comm")]
     assert names.count((process / "comm").read_text()) == 1
-    log = (service.folder / "log").read_text()
-    (warning,) = [line for line in log.splitlines() if UWSGI_WARNING in line]
+    (warning,) = [line for line in service.log().splitlines() if UWSGI_WARNING in line]
     assert all(remedy in warning for remedy in ("lazy-apps", "enable-threads", "@postfork"))
 
 
@@ -207,7 +209,7 @@ def test_uwsgi_counts_each_acquire_with_each_remedy(
     workers = {get(port, "") for _ in range(10)}
     assert len(workers) > 2 or "--master" not in options
     wait_until(lambda: total(samples, "use_time_seconds_count") == 20)
-    assert (service.folder / "log").read_text().count(UWSGI_WARNING) == warnings
+    assert service.log().count(UWSGI_WARNING) == warnings
 
 
 def test_a_mule_and_a_spooler_of_uwsgi_count_their_acquires(
@@ -217,7 +219,7 @@ def test_a_mule_and_a_spooler_of_uwsgi_count_their_acquires(
     start_uwsgi(service, "--master --mule --spooler=spool", IN_POSTFORK, "postfork(work)")
     service.wait_for("worked", 8)
     wait_until(lambda: total(samples, "use_time_seconds_count") == 8)
-    assert UWSGI_WARNING not in (service.folder / "log").read_text()
+    assert UWSGI_WARNING not in service.log()
 
 
 TASKS = """
@@ -244,7 +246,7 @@ def test_celery_counts_each_task_of_children_that_it_replaces(
     service.write("tasks.py", TASKS.format(prefix=service.prefix), recipe)
     assert service.python("-c", "import tasks\nfor n in range(20): tasks.ship.delay(n)").wait() == 0
     options = ["--concurrency=4", "--max-tasks-per-child=3"]
-    worker = service.python("-m", "celery", "-A", "tasks", "worker", *options)
+    worker = service.serve(sys.executable, "-m", "celery", "-A", "tasks", "worker", *options)
     service.wait_for("shipped", 20)
     worker.terminate()
     assert worker.wait(programs.LIMIT) == 0

@@ -3,6 +3,7 @@
 import signal
 import socket
 import sqlite3
+import sys
 from contextlib import closing
 from http.client import HTTPConnection
 
@@ -86,8 +87,8 @@ class Server:
         with socket.create_server(("127.0.0.1", 0)) as probe:
             self.port = probe.getsockname()[1]
         self.service = service
-        self.process: Process = service.python(
-            "-m", "uvicorn", f"--port={self.port}", *options, "page:app"
+        self.process: Process = service.serve(
+            sys.executable, "-m", "uvicorn", f"--port={self.port}", *options, "page:app"
         )
         wait_until(self.listens)
 
