@@ -62,13 +62,15 @@ def cases(able: set[str]) -> Iterator[Object]:
         file = json.loads(path.read_text("utf-8"), object_hook=long_text)
         check_keys(file, {"about", "cases"}, {"tables"})
         for case in file["cases"]:
-            check_keys(case, {"id", "steps"}, {"about", "rows", "needs", "backends", "values"})
+            optional = {"about", "rows", "needs", "backends", "slow_on", "values"}
+            check_keys(case, {"id", "steps"}, optional)
             for row in file["tables"][case["rows"]] if "rows" in case else [{}]:
                 steps = filled(case["steps"], row) if row else case["steps"]
                 yield {
                     "name": ".".join([path.stem, case["id"], *([row["id"]] if row else [])]),
                     "needs": case.get("needs", []) + row.get("needs", []),
                     "backends": case.get("backends"),
+                    "slow_on": case.get("slow_on", []),
                     "values": "rows" in case or case.get("values", False),
                     "steps": list(plain(steps, file.get("tables", {}), able)),
                 }
@@ -97,7 +99,8 @@ def tests(language: str) -> list[Object]:
         lacking = [need for need in case["needs"] if need not in able]
         everywhere = ["memory"] if case["values"] and language != "rust" else BACKENDS
         for backend in case["backends"] or everywhere:
-            if QUICK and (is_slow or (language != "rust" and backend not in ("memory", "redis"))):
+            is_in_tier = language == "rust" or backend in ("memory", "redis")
+            if QUICK and (is_slow or backend in case["slow_on"] or not is_in_tier):
                 continue
             found.append(
                 {
