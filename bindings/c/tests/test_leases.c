@@ -174,10 +174,12 @@ static void g5_try_acquire_is_a_failure_on_a_held_lock(const void *backend) {
     /* The withdrawal may be late. Until then, a forced release would hand the lock to this waiter. */
     wait_for_queue(client, "a", 0);
     bool ended = false;
-    CHECK_OK(fencelock_force_release(client, "a", &ended, &err));
+    fencelock_client *admin = must_connect(fixture.url);
+    CHECK_OK(fencelock_force_release(admin, "a", &ended, &err));
     CHECK(ended);
-    CHECK_OK(fencelock_force_release(client, "a", &ended, &err));
+    CHECK_OK(fencelock_force_release(admin, "a", &ended, &err));
     CHECK(!ended);
+    fencelock_client_free(admin);
     CHECK_CODE(fencelock_release(lease, &err), FENCELOCK_LOST);
     fencelock_lease_free(lease);
     fencelock_lock_free(lock);

@@ -214,13 +214,14 @@ static void warnings_reach_the_log(const void *backend) {
     struct log_capture log_capture = {.mutex = PTHREAD_MUTEX_INITIALIZER,
                                       .changed = PTHREAD_COND_INITIALIZER};
     log_capture.client = must_connect(fixture.url);
+    fencelock_client *admin = must_connect(fixture.url);
     fencelock_set_log(never_logged, NULL);
     fencelock_set_log(capture_line, &log_capture);
     /* The ttl is short, so that the loss comes soon. With a shorter one, a busy machine could also
      * lose its ZooKeeper session. */
     fencelock_lock *lock = new_lock_with_ttl(log_capture.client, "a", 3000, true);
     fencelock_lease *lease = must_acquire(lock);
-    CHECK_OK(fencelock_force_release(log_capture.client, "a", NULL, &err));
+    CHECK_OK(fencelock_force_release(admin, "a", NULL, &err));
     CHECK_OK(fencelock_lease_wait_lost(lease, -1, NULL, &err));
     pthread_mutex_lock(&log_capture.mutex);
     while (log_capture.last[0] == '\0')
@@ -232,6 +233,7 @@ static void warnings_reach_the_log(const void *backend) {
     fencelock_lock_free(lock);
     CHECK_OK(fencelock_client_close(log_capture.client, &err));
     fencelock_client_free(log_capture.client);
+    fencelock_client_free(admin);
     fixture_teardown(&fixture);
 }
 

@@ -16,9 +16,9 @@ class BodyError(Exception):
     pass
 
 
-def lose(client: Client, lease: Lease) -> None:
+def lose(other: Client, lease: Lease) -> None:
     """Ends the lease in the backend. The holder finds out at once."""
-    client.force_release(lease.name)
+    other.force_release(lease.name)
     with pytest.raises(fencelock.LockLost):
         lease.renew()
     assert not lease.held
@@ -34,24 +34,28 @@ def test_the_body_does_not_run_without_the_lock(client: Client, name: str) -> No
 
 
 @pytest.mark.parametrize("url", SLOW_ON_SERVERS, indirect=True)
-def test_leaving_raises_if_the_lease_was_lost(client: Client, name: str) -> None:
+def test_leaving_raises_if_the_lease_was_lost(client: Client, other: Client, name: str) -> None:
     with pytest.raises(fencelock.LockLost), client.lock(name) as lease:
-        lose(client, lease)
+        lose(other, lease)
 
 
 @pytest.mark.parametrize("url", SLOW_ON_SERVERS, indirect=True)
-def test_leaving_never_masks_the_error_of_the_body(client: Client, name: str) -> None:
+def test_leaving_never_masks_the_error_of_the_body(
+    client: Client, other: Client, name: str
+) -> None:
     with pytest.raises(BodyError) as raised, client.lock(name) as lease:
-        lose(client, lease)
+        lose(other, lease)
         raise BodyError
     assert isinstance(raised.value.__context__, fencelock.LockLost)
     assert any("LockLost" in note for note in raised.value.__notes__)
 
 
 @pytest.mark.parametrize("url", SLOW_ON_SERVERS, indirect=True)
-def test_a_loss_is_attached_behind_an_earlier_context(client: Client, name: str) -> None:
+def test_a_loss_is_attached_behind_an_earlier_context(
+    client: Client, other: Client, name: str
+) -> None:
     with pytest.raises(BodyError) as raised, client.lock(name) as lease:
-        lose(client, lease)
+        lose(other, lease)
         try:
             raise KeyError
         except KeyError:
@@ -61,9 +65,9 @@ def test_a_loss_is_attached_behind_an_earlier_context(client: Client, name: str)
 
 
 @pytest.mark.parametrize("url", SLOW_ON_SERVERS, indirect=True)
-def test_the_body_itself_finds_the_loss(client: Client, name: str) -> None:
+def test_the_body_itself_finds_the_loss(client: Client, other: Client, name: str) -> None:
     with pytest.raises(fencelock.LockLost) as raised, client.lock(name) as lease:
-        lose(client, lease)
+        lose(other, lease)
         lease.check()
     assert not hasattr(raised.value, "__notes__")
 

@@ -222,6 +222,16 @@ def test_g1_forcing_one_own_name_hands_no_other_on(
         lease.release()
 
 
+def test_g2_lost_is_only_true_after_a_loss(client: Client, name: str) -> None:
+    with client.lock(name) as released:
+        assert not released.lost
+    assert not released.lost
+
+    lease = client.lock(name).acquire()
+    client.force_release(name)
+    assert lease.lost
+
+
 def test_the_default_metadata_names_the_language(client: Client, name: str) -> None:
     with client.lock(name):
         metadata = client.inspect(name).metadata

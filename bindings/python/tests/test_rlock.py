@@ -88,7 +88,6 @@ def test_each_hold_is_released_once(client: Client, name: str) -> None:
     assert not lock.locked()
 
 
-@pytest.mark.parametrize("url", SLOW_ON_SERVERS, indirect=True)
 def test_g1_no_owner_re_enters_a_lease_that_its_client_broke(client: Client, name: str) -> None:
     lock = client.rlock(name)
     broken = lock.acquire()
@@ -98,10 +97,11 @@ def test_g1_no_owner_re_enters_a_lease_that_its_client_broke(client: Client, nam
     assert lock.acquire().token > broken.token
 
 
-def test_re_entry_finds_a_loss(client: Client, name: str) -> None:
+@pytest.mark.parametrize("url", SLOW_ON_SERVERS, indirect=True)
+def test_re_entry_finds_a_loss(client: Client, other: Client, name: str) -> None:
     lock = client.rlock(name)
     with pytest.raises(LockLost), lock as lease:
-        client.force_release(name)
+        other.force_release(name)
         with pytest.raises(LockLost):
             lease.renew()
         with pytest.raises(LockLost), lock:

@@ -97,7 +97,8 @@ def cancel(url: str, name: str) -> None:
 
     async def main() -> None:
         task = await start()
-        await client.force_release_async(name)
+        async with await fencelock.connect_async(url) as other:
+            await other.force_release_async(name)
         (error,) = await asyncio.gather(task, return_exceptions=True)
         print(type(error).__name__)
         await start()

@@ -2,6 +2,7 @@ import dev.fencelock.Fencelock;
 import dev.fencelock.LockLostException;
 import dev.fencelock.UnavailableException;
 import dev.fencelock.spring.Locked;
+import org.springframework.beans.factory.annotation.Value;
 import org.springframework.boot.SpringApplication;
 import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
 import org.springframework.web.bind.annotation.ExceptionHandler;
@@ -12,10 +13,10 @@ import org.springframework.web.bind.annotation.RestController;
 @EnableAutoConfiguration
 @RestController
 class ScrapedService {
-    private final Fencelock client;
+    private final String url;
 
-    ScrapedService(Fencelock client) {
-        this.client = client;
+    ScrapedService(@Value("${fencelock.url}") String url) {
+        this.url = url;
     }
 
     public static void main(String[] arguments) {
@@ -34,7 +35,9 @@ class ScrapedService {
     @GetMapping("/lose")
     @Locked("invoices")
     public void lose() {
-        client.forceRelease("invoices");
+        try (Fencelock other = Fencelock.connect(url)) {
+            other.forceRelease("invoices");
+        }
     }
 
     @ExceptionHandler({LockLostException.class, UnavailableException.class})

@@ -13,7 +13,8 @@ from fastapi import FastAPI, Response
 from prometheus_client import CollectorRegistry, generate_latest, multiprocess
 from steps import report
 
-client = fencelock.connect(Path("url").read_text())
+url = Path("url").read_text()
+client = fencelock.connect(url)
 copy = fencelock.prometheus.register(client)
 
 
@@ -33,7 +34,8 @@ def handle(action: str) -> bytes:
         elif action == "skip":
             assert client.lock(name).try_acquire() is None
         elif action == "lose":
-            client.force_release(name)
+            with fencelock.connect(url) as other:
+                other.force_release(name)
             lease.renew()
     return b"%d" % os.getpid()
 

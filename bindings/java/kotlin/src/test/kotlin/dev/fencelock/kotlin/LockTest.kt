@@ -292,12 +292,13 @@ class LockTest {
 
     @Test
     fun withLockCancelsTheBodyWhenTheLeaseIsLost() = test {
-        with("redis") { client ->
+        val url = url("redis", directory)
+        connected(url) { client ->
             var cancelled = false
             val error = assertFails<LockLostException> {
                 client.lock("a", ttl = 1500.milliseconds).withLock {
                     try {
-                        assertTrue(client.forceRelease("a"))
+                        connected(url) { other -> assertTrue(other.forceRelease("a")) }
                         awaitCancellation()
                     } catch (e: CancellationException) {
                         cancelled = true
@@ -541,7 +542,8 @@ class LockTest {
 
     @Test
     fun g6ForceReleaseAndInspectReportTheRealState() = test {
-        with("redis") { client ->
+        val url = url("redis", directory)
+        connected(url) { client ->
             val lease = client.lock("a", metadata = "of a test").acquire()
             val info = client.inspect("a")
             assertEquals(LockInfo.State.HELD, info.state)
@@ -549,8 +551,10 @@ class LockTest {
             assertEquals(lease.token, info.token)
             assertEquals("of a test", info.metadata)
             assertEquals(listOf("a"), client.list().map { it.name })
-            assertTrue(client.forceRelease("a"))
-            assertFalse(client.forceRelease("a"))
+            connected(url) { other ->
+                assertTrue(other.forceRelease("a"))
+                assertFalse(other.forceRelease("a"))
+            }
             assertFails<LockLostException> { lease.release() }
         }
     }
