@@ -247,7 +247,8 @@ export class Client implements AsyncDisposable, Disposable {
    * none.
    *
    * Use it only in emergencies, because the former holder keeps working alongside the next one
-   * until it finds out.
+   * until it finds out. This client's own leases are lost at once, even if the call fails, except
+   * those of `lockAll`.
    */
   forceRelease(name: string): Promise<boolean>
 

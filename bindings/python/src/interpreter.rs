@@ -25,7 +25,10 @@ use pyo3::types::{PyString, PyTuple};
 type Unary<T> = unsafe extern "C" fn(*mut PyObject) -> T;
 type Binary<T> = unsafe extern "C" fn(*mut PyObject, *mut PyObject) -> T;
 
-thread_local!(static IS_RUST_THREAD: Cell<bool> = const { Cell::new(false) });
+thread_local! {
+    /// True once this thread has called [`keep_thread_locals`].
+    static IS_RUST_THREAD: Cell<bool> = const { Cell::new(false) };
+}
 
 /// Warns if another interpreter of this process has imported the module, as under mod_wsgi.
 ///
@@ -42,8 +45,7 @@ pub(crate) fn warn_unless_first(py: Python<'_>) -> PyResult<()> {
     let id = unsafe { PyInterpreterState_GetID(PyInterpreterState_Get()) };
     match FIRST.compare_exchange(-1, id, Ordering::Relaxed, Ordering::Relaxed) {
         Err(first) if first != id => {
-            let message =
-                c"another interpreter of this process has imported fencelock, so its calls \
+            let message = c"another interpreter of this process has imported fencelock, so calls \
                 can raise TypeError; first give each application its own `WSGIProcessGroup` or \
                 uWSGI instance, and only then set `WSGIApplicationGroup %{GLOBAL}` or uWSGI's \
                 `single-interpreter`";
