@@ -131,8 +131,9 @@ async fn g6_a_client_passes_on_no_grant_that_it_has_revoked(fixture: Fixture) {
         let first = lock.acquire().await.unwrap();
         let next = waiter(&unfair(&client));
         assert!(client.force_release("a").await.unwrap());
-        assert_eq!(first.release().await.unwrap_err().kind(), ErrorKind::Lost);
-        let next = expect_soon("the lock", next).await.unwrap();
+        let (released, next) = tokio::join!(biased; first.release(), expect_soon("the lock", next));
+        assert_eq!(released.unwrap_err().kind(), ErrorKind::Lost);
+        let next = next.unwrap();
         assert_ne!(next.owner(), first.owner());
         next.release().await.unwrap();
     }
