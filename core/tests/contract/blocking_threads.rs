@@ -10,7 +10,7 @@ use fencelock::blocking::{Client, Lease};
 use fencelock_testkit::redis::RedisServer;
 
 use super::redis_faults::cli;
-use crate::common::{HANG_TIMEOUT, long_timeouts, ms, unless_taken};
+use crate::common::{HANG_TIMEOUT, long_timeouts, ms};
 
 const TTL: Duration = ms(3_000);
 
@@ -123,7 +123,7 @@ fn idle_threads_keep_no_descriptor() {
     let client = Client::connect_with(&server.url(), long_timeouts()).unwrap();
     let (before, all_idle) = (eventfds(), std::sync::Barrier::new(THREADS));
     let idle_thread = || {
-        let tried = unless_taken(client.lock("a").unwrap().try_acquire()).map(drop);
+        let tried = crate::common::unless_taken(client.lock("a").unwrap().try_acquire()).map(drop);
         let after = all_idle.wait().is_leader().then(eventfds);
         all_idle.wait();
         tried.unwrap();
