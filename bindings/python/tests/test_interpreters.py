@@ -12,7 +12,7 @@ IMPORT = """
 import warnings
 with warnings.catch_warnings(record=True) as seen:
     import fencelock
-print([f"{it.category.__name__}: {it.message}" for it in seen], flush=True)
+print(len(seen), *(f"{it.category.__name__}: {it.message}" for it in seen), flush=True)
 """
 
 IN_SUBINTERPRETERS = """
@@ -25,10 +25,10 @@ for code in sys.argv[1:]:
 def test_each_further_interpreter_gets_a_warning_with_the_remedy() -> None:
     with Program(IN_SUBINTERPRETERS, IMPORT, IMPORT, IMPORT) as program:
         first, *further = program.end().splitlines()
-    assert first == "[]" and len(further) == 2
+    assert first == "0" and len(further) == 2
     for warnings in further:
         if sys.version_info < (3, 12):  # all interpreters share one attribute cache
-            assert warnings == "[]"
+            assert warnings == "0"
         else:
-            assert warnings.startswith("['RuntimeWarning: another interpreter")
+            assert warnings.startswith("1 RuntimeWarning: another interpreter")
             assert "WSGIProcessGroup" in warnings and "single-interpreter" in warnings
