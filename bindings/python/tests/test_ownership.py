@@ -3,6 +3,7 @@
 import asyncio
 import gc
 import inspect
+import sys
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
@@ -123,6 +124,27 @@ def test_the_caller_owns_an_acquire_that_another_task_awaits(
         await WRAPPERS[wrapper](getattr(lock, acquire)())
         assert lock.held
         await WRAPPERS[wrapper](lock.release_async())
+
+    asyncio.run(main())
+    assert not lock.locked()
+
+
+@pytest.mark.parametrize("wrapper", WRAPPERS)
+def test_another_task_owns_an_acquire_that_a_decorator_calls_there(
+    lock: Lock, wrapper: str
+) -> None:
+    async def retrying() -> Lease:
+        return await lock.acquire_async()
+
+    async def main() -> None:
+        result = await WRAPPERS[wrapper](retrying())
+        lease = result[0] if wrapper == "gather" else result
+        if wrapper == "wait_for" and sys.version_info >= (3, 12):  # it no longer starts a task
+            await lock.release_async()
+        else:
+            with pytest.raises(NotOwner):
+                await lock.release_async()
+            await lease.release_async()
 
     asyncio.run(main())
     assert not lock.locked()

@@ -95,6 +95,26 @@ def test_g13_a_job_keeps_its_lock_and_ends_in_a_warm_shutdown(
     assert service.state(recipe.lock) == "free"
 
 
+KEEP = """
+import atexit
+
+@app.task
+def keep():
+    global lease
+    atexit.register(report, "exit")
+    lease = client.lock("kept").acquire()
+"""
+
+
+def test_g13_a_lease_that_outlives_its_job_stays_held_after_the_worker(service: Service) -> None:
+    """The pool's processes end without exit functions, which G13 names as an exception."""
+    call(service, Recipe(SHIP.code + KEEP, "kept", "keep.delay()"), "keep.delay()")
+    start_worker(service)
+    service.wait_for("SUCCESS")
+    service.stop_servers()
+    assert (service.events("exit"), service.state("kept")) == ([], "held")
+
+
 @each_recipe
 @pytest.mark.parametrize("stop", [signal.SIGKILL, signal.SIGTERM], ids=lambda one: one.name)
 def test_a_job_runs_again_if_its_process_is_stopped(

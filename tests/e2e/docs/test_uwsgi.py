@@ -7,6 +7,7 @@ import json
 import signal
 import socket
 
+import programs
 import pytest
 from services import Service, wait_until
 from test_metrics import free_port, get, listens, start_uwsgi
@@ -92,6 +93,43 @@ def test_g13_each_reload_runs_the_exit_functions_and_releases(service: Service) 
         service.wait_for("loaded", life + 1)
         assert (len(service.events("flushed")), service.state("order")) == (life, "free")
     uwsgi.wait_until_idle()
+
+
+KEEP = """
+import steps
+from uwsgidecorators import spool
+
+def keep(*_):
+    global lease
+    atexit.register(report, "exit")
+    lease = client().lock("kept", ttl=3600).acquire(timeout=0)
+    report("kept")
+"""
+
+
+@pytest.mark.parametrize(
+    ("code", "exits", "state"),
+    [
+        pytest.param("work = keep", ["exit"], "free", id="idle"),
+        pytest.param("def work(): keep(); steps.work()", [], "held", id="busy"),
+        pytest.param("work = spool(keep).spool", [], "held", id="spooler"),
+    ],
+)
+def test_g13_only_an_idle_worker_runs_its_exit_functions_and_releases(
+    service: Service, code: str, exits: list[str], state: str
+) -> None:
+    (service.folder / "spool").mkdir()
+    options = f"--spooler=spool --spooler-frequency=1 --spooler-chdir={service.folder}"
+    uwsgi = Uwsgi(service, options, KEEP, code)
+    with socket.create_connection(("127.0.0.1", uwsgi.port)) as request:
+        request.sendall(b"GET / HTTP/1.0\r\n\r\n")
+        service.wait_for("kept")
+        if exits:
+            uwsgi.wait_until_idle()
+        (server,) = service.servers
+        server.terminate()  # `stop_servers` would let the work end first
+        server.wait(programs.LIMIT)
+    assert (service.events("exit"), service.state("kept")) == (exits, state)
 
 
 @pytest.mark.parametrize(
