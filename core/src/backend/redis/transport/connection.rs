@@ -1,10 +1,12 @@
 //! A connection for requests, which notices when its server has gone silent.
 
+use std::io;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use redis::aio::MultiplexedConnection;
 use redis::{
     AsyncConnectionConfig, Cmd, ConnectionAddr, Pipeline, RedisConnectionInfo, RedisError,
@@ -70,12 +72,13 @@ enum Driver {
     Task { _task: OwnedTask },
 }
 
-/// Marks a socket as broken when it is dropped.
+/// Marks a socket as broken and closed when it is dropped.
 struct BreakOnDrop(Arc<SocketState>);
 
 impl Drop for BreakOnDrop {
     fn drop(&mut self) {
         self.0.is_broken.store(true, Ordering::Release);
+        self.0.closed.cancel();
     }
 }
 
@@ -192,7 +195,11 @@ impl Connection {
         request: impl Future<Output = RedisResult<T>>,
     ) -> RedisResult<T> {
         let guard = InFlightGuard::new(self);
+        // The driver never fails a request that enters its queue just as the connection closes.
+        let closed = || Err(io::Error::from(io::ErrorKind::BrokenPipe).into());
         let request = pin!(request);
+        let request = self.state.closed.run_until_cancelled(request);
+        let request = pin!(request.map(|reply| reply.unwrap_or_else(closed)));
         let reply = match &self.driver {
             Driver::Direct(driver) => driver.run(request).await,
             Driver::Task { .. } => request.await,
@@ -335,3 +342,6 @@ impl Drop for InFlightGuard<'_> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use redis::{Cmd, ConnectionAddr, RedisConnectionInfo, RedisResult, cmd, parse_redis_value_async};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
+use tokio_util::sync::CancellationToken;
 
 use super::reply_limits::ReplyLimits;
 use super::system::{self, SharedSocket};
@@ -34,6 +35,8 @@ pub(crate) struct SocketState {
     pub(crate) certificate_error: OnceLock<RequestError>,
     /// True if no new request may use the socket.
     pub(crate) is_broken: AtomicBool,
+    /// Cancelled when the driver has ended, so that no reply can come any more.
+    pub(crate) closed: CancellationToken,
     read_count: AtomicU64,
 }
 
