@@ -39,6 +39,8 @@ version-mongodb-%: export FENCELOCK_TEST_MONGOD = $(VERSION_FOLDER)/bin/mongod
 version-mongodb-%:
 	$(call fetch-version,mongodb)
 	$(call try-server,mongodb,failover::g1_g2_g4_leases_and_waiters_survive_a_killed_primary)
+	$(SERVERS) mongodb cargo test $(CRATES) --lib -- --include-ignored mongodb::tests::backlog
+	cargo test $(CRATES) --test deployments -- a_batch_of_releases a_burst_of_releases
 
 # In the network of the test kit, an ensemble of 3.6.0 commits no write after an election.
 version-zookeeper-%: export FENCELOCK_TEST_ZOOKEEPER_CLASSPATH = $(VERSION_FOLDER)/*

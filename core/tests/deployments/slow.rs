@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use fencelock::{Client, ErrorKind, Lock, LockState};
+use fencelock::{Client, ErrorKind, Lease, Lock, LockState};
 use fencelock_testkit::mongodb::{MongoReplicaSet, MongoServer};
 use fencelock_testkit::proxy::{Direction, Fault, Proxy};
 use fencelock_testkit::redis::RedisServer;
@@ -113,6 +113,23 @@ async fn a_client_keeps_its_connections_while_the_secondary_of_mongodb_lags() {
         assert!(proxy.accepted() <= 4 * CALLERS, "{} connections", proxy.accepted());
         assert!(kept.is_held());
     }
+}
+
+/// If each release took a connection, the renewals would wait for the pool beyond their deadline.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g2_a_burst_of_releases_costs_no_lease_while_the_secondary_of_mongodb_lags() {
+    let set = block_in_place(|| MongoReplicaSet::start_stable(2));
+    let client = Client::connect(&set.url()).await.unwrap();
+    let acquire = async |name: String, ttl| lock(&client, &name, ttl).acquire().await.unwrap();
+    let ending = join_all((0..900).map(|n| acquire(format!("job/{n}"), TTL * 20))).await;
+    let kept = join_all((0..10).map(|n| acquire(format!("kept/{n}"), TTL))).await;
+    block_in_place(|| set.delay_secondaries(REPLY_TIME));
+
+    let (releases, _) = tokio::join!(join_all(ending.iter().map(Lease::release)), sleep(TTL));
+    let failed = releases.iter().filter(|release| release.is_err()).count();
+    let lost = kept.iter().filter(|lease| !lease.is_held()).count();
+    assert_eq!((failed, lost), (0, 0), "{:?}", releases.iter().find(|it| it.is_err()));
+    assert_eq!(client.list().await.unwrap().len(), kept.len());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

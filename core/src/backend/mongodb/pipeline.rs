@@ -102,11 +102,14 @@ pub(super) fn acquire(waiter: &LockRequest, client: ClientId, mode: AcquireMode)
 
 /// Returns the pipeline that releases a lease or withdraws a waiter. A released lease keeps
 /// blocking other waiters until `cooldown` has passed.
+///
+/// The statements of a batch share one `$$NOW`, so their handovers get the long claim window.
 pub(super) fn release(
     waiter: &LockRequest,
     client: ClientId,
     tombstone: bool,
     cooldown: Duration,
+    is_in_batch: bool,
 ) -> RawArrayBuf {
     static TEMPLATE: ForkSafeLazy<PipelineTemplate> = ForkSafeLazy::new(|| {
         PipelineTemplate::new(
@@ -120,6 +123,7 @@ pub(super) fn release(
         "_client": client.to_string(),
         "_tombstone": tombstone,
         "_cooldown": to_millis(cooldown),
+        "_least_window": if is_in_batch { LONG_CLAIM_WINDOW_MS } else { 0 },
         "_revoke_up_to": 0_i64,
     })
 }
@@ -297,7 +301,7 @@ fn admit_waiters_stages() -> [Document; 4] {
             { "$add": ["$$NOW", "$$e.v.ttl"] },
             { "$add": [
                 { "$max": ["$$NOW", "$$e.v.s"] },
-                { "$min": ["$$e.v.ttl", "$$e.v.w"] },
+                { "$min": ["$$e.v.ttl", { "$max": ["$$e.v.w", "$_least_window"] }] },
             ] },
         ] },
     } };
@@ -444,11 +448,11 @@ fn add_tombstone_stage() -> Document {
 /// nothing changed, the document stays identical, so the server skips the write.
 fn save_state_stages() -> [Document; 3] {
     #[rustfmt::skip]
-    const TEMPORARY_FIELDS: [&str; 27] = [
+    const TEMPORARY_FIELDS: [&str; 28] = [
         "_owner", "_key", "_client", "_ttl", "_limit", "_meta", "_poll", "_try", "_tombstone",
         "_cooldown", "_revoke_up_to", "_holders", "_queue", "_expired", "_holds", "_queued",
         "_gone", "_live", "_count", "_min_limit", "_token", "_admitted", "_granted", "_changed",
-        "_receipt", "_window", "_rejected",
+        "_receipt", "_window", "_rejected", "_least_window",
     ];
     let changed = |value: Bson, field: &str| doc! { "$cond": ["$_changed", value, field] };
     let first = |waiters: Bson, then: Document| {

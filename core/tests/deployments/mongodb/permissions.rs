@@ -6,6 +6,7 @@
 
 use fencelock::Safety;
 use fencelock_testkit::mongodb::{MongoReplicaSet, MongoServer};
+use futures_util::future::try_join_all;
 use mongodb::bson::{Document, doc};
 
 use super::*;
@@ -87,6 +88,28 @@ async fn the_minimum_role_is_enough_and_each_missing_permission_is_reported_at_a
     let client = Client::connect(&url).await.unwrap();
     let error = client.lock("b").unwrap().acquire().await.unwrap_err();
     assert_eq!(error.kind().code(), "AUTH_FAILED", "{error}");
+}
+
+/// After a rejected batch, the releases would succeed too, but each with its own `findAndModify`.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_minimum_role_is_enough_for_a_batch_of_releases() {
+    let set = tokio::task::block_in_place(MongoReplicaSet::start_with_auth);
+    let url = format!("{}&maxPoolSize=10", user_with(&set, "reader", &ACTIONS[..3]));
+    let client = Client::connect(&url).await.unwrap();
+    let locks: Vec<_> = (0..200).map(|n| lock(&client, &format!("job/{n}"), ms(600_000))).collect();
+    let leases = try_join_all(locks.iter().map(Lock::acquire)).await.unwrap();
+    let count_updates = || -> i64 {
+        let count = |member: &MongoServer| {
+            let status = tokio::task::block_in_place(|| member.admin(doc! { "serverStatus": 1 }));
+            let path = ["metrics", "commands", "findAndModify"].into_iter();
+            path.fold(&status, |it, key| it.get_document(key).unwrap()).get_i64("total").unwrap()
+        };
+        set.members.iter().map(count).sum()
+    };
+    let before = count_updates();
+    try_join_all(leases.iter().map(Lease::release)).await.unwrap();
+    assert!(count_updates() - before < leases.len() as i64);
+    assert!(client.list().await.unwrap().is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

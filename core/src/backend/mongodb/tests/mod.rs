@@ -29,6 +29,7 @@ use crate::token::Token;
 
 mod acquire;
 mod admin;
+mod backlog;
 mod fast_path;
 mod foreign;
 mod handover;
