@@ -222,14 +222,14 @@ def test_g1_forcing_one_own_name_hands_no_other_on(
         lease.release()
 
 
-def test_g2_lost_is_only_true_after_a_loss(client: Client, name: str) -> None:
-    with client.lock(name) as released:
-        assert not released.lost
-    assert not released.lost
-
+def test_g2_lost_has_no_truth_value(client: Client, name: str) -> None:
     lease = client.lock(name).acquire()
+    with pytest.raises(TypeError, match="is_set"):
+        _ = lease.lost or threading.Event()
     client.force_release(name)
-    assert lease.lost
+    assert lease.lost.is_set()
+    with pytest.raises(TypeError, match="is_set"):
+        bool(lease.lost)
 
 
 def test_the_default_metadata_names_the_language(client: Client, name: str) -> None:
