@@ -133,6 +133,12 @@ def test_the_value_of_an_enum_gives_one_name_in_all_versions(local: Client) -> N
     assert settle(Region.EU) == ["settle/eu"]
 
 
+def test_a_whole_model_gives_a_name_that_changes_with_its_fields(local: Client) -> None:
+    for name, count in ("order/{order}", 2), ("order/{order.id}", 1):
+        ship = local.lock(name)(lambda order: held(local)[0])
+        assert len({ship(SimpleNamespace(id=7, paid=paid)) for paid in (False, True)}) == count
+
+
 def test_all_kinds_of_decorators_fill_their_names(local: Client) -> None:
     @local.lock_all(["account/{source}", "account/{target}"])
     async def transfer(source: int, target: int) -> list[str]:
@@ -167,6 +173,45 @@ def test_g10_a_bad_field_fails_the_decoration_but_is_literal_in_a_block(
 def test_g1_a_memory_address_is_no_name(local: Client, order: object) -> None:
     with pytest.raises(fencelock.InvalidArgument, match="Name an attribute"):
         local.lock("order/{order}")(lambda order: None)(order)
+
+
+def in_session(function: Callable[..., Any], commit: Callable[[], object]) -> Callable[..., Any]:
+    """Decorates a function whose first parameter is a session."""
+
+    @functools.wraps(function)
+    def wrapper(*args: Any) -> None:
+        function("session", *args)
+        commit()
+
+    return wrapper
+
+
+def test_g1_above_a_decorator_that_passes_an_argument_the_error_names_the_safe_form(
+    local: Client,
+) -> None:
+    lock, commits = local.lock("wallet/{wallet}"), []
+    credit = in_session(lambda session, wallet, amount: None, lambda: commits.append(held(local)))
+    for decorate in (lock, lock.skip_if_locked, lock.transaction(MagicMock())):
+        with pytest.raises(TypeError, match=r"'amount'.*lock a function that calls this one"):
+            decorate(credit)(7, 10)
+    assert not commits
+
+    lock(lambda wallet, amount: credit(wallet, amount))(7, 10)
+    assert commits == [["wallet/7"]]
+
+
+def test_a_wrong_call_of_a_plain_function_blames_no_decorator(local: Client) -> None:
+    ship: Callable[..., None] = local.lock("order/{order}")(lambda order: None)
+    with pytest.raises(TypeError, match=r"^missing a required argument: 'order'$"):
+        ship()
+
+
+def test_a_session_before_an_optional_last_parameter_shifts_the_fields(local: Client) -> None:
+    """This is a known issue, because a lock can't see the arguments that a wrapper passes on."""
+    commits = []
+    credit = in_session(lambda session, wallet, amount=1: None, lambda: commits.append(held(local)))
+    local.lock("wallet/{wallet}")(credit)(7, 10)
+    assert commits == [["wallet/10"]]
 
 
 def job(lock: fencelock.Lock, body: Callable[[], object], is_async: bool) -> Callable[..., object]:
