@@ -97,6 +97,9 @@ final class HoldRegistry {
         private boolean released;
         private boolean wasLast;
 
+        /** True if a worker has ended a later hold on the same lease. */
+        private boolean wasOvertaken;
+
         private Hold(OwnedLease owned, boolean forUnlock, LockScope scope) {
             this.owned = owned;
             this.forUnlock = forUnlock;
@@ -111,6 +114,21 @@ final class HoldRegistry {
         boolean isReleased() {
             synchronized (HoldRegistry.this) {
                 return released;
+            }
+        }
+
+        /** Notes that this thread ends the hold. Returns true if it is a worker, and a later hold overlapped. */
+        boolean endsWithOverlap() {
+            synchronized (HoldRegistry.this) {
+                if (released || owned.owner == Thread.currentThread()) {
+                    return false;
+                }
+                int position = owned.holds.indexOf(this);
+                for (int i = 0; i < position; i++) {
+                    owned.holds.get(i).wasOvertaken = true;
+                }
+                // Readers may overlap.
+                return scope.limit() == 1 && (wasOvertaken || position < owned.holds.size() - 1);
             }
         }
 

@@ -224,8 +224,10 @@ public final class RustLock implements AutoCloseable, TransactionRunner {
      *     continues in the background until the deadline
      */
     public void release() {
+        boolean overlapped = hold.endsWithOverlap();
         hold.release(false);
         cleanable.clean();
+        warnIf(overlapped);
     }
 
     /**
@@ -235,7 +237,10 @@ public final class RustLock implements AutoCloseable, TransactionRunner {
      * @return a future that fails as {@link #release} does
      */
     public CompletableFuture<Void> releaseAsync() {
-        return hold.releaseAsync(false);
+        boolean overlapped = hold.endsWithOverlap();
+        CompletableFuture<Void> released = hold.releaseAsync(false);
+        warnIf(overlapped);
+        return released;
     }
 
     /**
@@ -251,8 +256,18 @@ public final class RustLock implements AutoCloseable, TransactionRunner {
         if (hold.isReleased()) {
             return;
         }
+        boolean overlapped = hold.endsWithOverlap();
         hold.releaseAfterBlock();
         cleanable.clean();
+        warnIf(overlapped);
+    }
+
+    /** Call this after the release, because logging allocates, and a handler can throw or block. */
+    private void warnIf(boolean overlapped) {
+        if (overlapped) {
+            Native.LOG.warning("lock \"" + name() + "\": its thread re-entered it while a worker held it, so their work"
+                    + " can overlap. To pass a lock to a worker, use acquireAsync or tryAcquireAsync");
+        }
     }
 
     /** Does the same as {@link #close}, without blocking. */
