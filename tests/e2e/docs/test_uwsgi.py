@@ -81,6 +81,14 @@ def test_g13_a_worker_takes_a_lock_at_its_exit(
     assert service.state("flush") == "free"
 
 
+def test_g13_a_worker_whose_master_has_connected_takes_its_first_lock_at_its_exit(
+    service: Service,
+) -> None:
+    Uwsgi(service, "", "client()", AT_EXIT).wait_until_idle()
+    service.stop_servers()
+    assert service.events("flushed")
+
+
 def test_g13_each_reload_runs_the_exit_functions_and_releases(service: Service) -> None:
     """Without lazy-apps, a debug check of tokio could abort the master in an unoptimised build."""
     keep = "def work(): global lease; lease = client().lock('order', ttl=3600).acquire(timeout=0)"
