@@ -23,6 +23,8 @@ define try-server
 	cargo test $(CRATES) --test deployments -- --list | grep '^deployments::$(1)::$(2):'
 	cargo test $(CRATES) --test deployments -- --exact deployments::$(1)::$(2)
 endef
+# Passes cargo's output on, and fails if its filter has selected no test.
+SOME_RAN := awk '1; /^test .* ok$$/ { ran = 1 } END { exit !ran }'
 REDIS_FAILOVER := sentinel::g1_g4_holders_and_waiters_survive_the_death_of_the_primary
 
 version-redis-%: export FENCELOCK_TEST_REDIS_SERVER = $(VERSION_FOLDER)/bin/redis-server
@@ -39,8 +41,8 @@ version-mongodb-%: export FENCELOCK_TEST_MONGOD = $(VERSION_FOLDER)/bin/mongod
 version-mongodb-%:
 	$(call fetch-version,mongodb)
 	$(call try-server,mongodb,failover::g1_g2_g4_leases_and_waiters_survive_a_killed_primary)
-	$(SERVERS) mongodb cargo test $(CRATES) --lib -- --include-ignored mongodb::tests::backlog
-	cargo test $(CRATES) --test deployments -- a_batch_of_releases a_burst_of_releases
+	$(SERVERS) mongodb cargo test $(CRATES) --lib -- --include-ignored mongodb::tests::backlog | $(SOME_RAN)
+	cargo test $(CRATES) --test deployments -- a_batch_of_releases a_burst_of_releases | $(SOME_RAN)
 
 # In the network of the test kit, an ensemble of 3.6.0 commits no write after an election.
 version-zookeeper-%: export FENCELOCK_TEST_ZOOKEEPER_CLASSPATH = $(VERSION_FOLDER)/*
