@@ -22,7 +22,7 @@ import {
   uniqueName,
 } from './support.mjs'
 
-const PAGE = readFileSync(new URL('../../../core/docs/migrate/README.md', import.meta.url), 'utf8')
+const PAGE = readFileSync(new URL('../../../core/docs/migrate/redlock.md', import.meta.url), 'utf8')
 const ROUNDS = 25
 const KEY = 'locks:product/123'
 

@@ -11,6 +11,7 @@ from pages import Block
 
 # Info strings of blocks that aren't programs: output, settings, files of other tools.
 NO_PROGRAM = {"text", "toml", "xml", "yaml", "json", "mermaid", "gradle"}
+SPRING_TESTS = "bindings/java/spring-tests/src/test/java/dev/fencelock/spring"
 
 
 @dataclass(frozen=True)
@@ -42,16 +43,24 @@ CLAIMS = [
     *(
         Claim(f"core/docs/{page}", ["python", "js"], f"tests/e2e/docs/{test}", heading, heading)
         for page, heading, test in [
-            ("frameworks.md", "FastAPI", "test_uvicorn.py"),
+            ("frameworks.md", "FastAPI", "recipes.py"),
+            ("frameworks.md", "FastAPI with the fence", "recipes.py"),
             ("frameworks.md", "A streamed response", "test_uvicorn.py"),
             ("frameworks.md", "Shutdown and background tasks", "test_uvicorn.py"),
-            ("frameworks.md", "Django", "test_celery.py"),
+            ("frameworks.md", "Django", "recipes.py"),
+            ("frameworks.md", "Django with the fence", "recipes.py"),
             ("jobs.md", "Celery", "test_celery.py"),
             ("jobs.md", "From a request to a job", "test_celery.py"),
             ("jobs.md", "APScheduler", "test_jobs.py"),
             ("jobs.md", "Leader election", "test_jobs.py"),
             ("migrate/README.md", "Finish under the lock", "test_late_commit.py"),
             ("migrate/README.md", "Replace the expiry", "test_expiry.py"),
+            ("migrate/redis-py.md", "Django", "test_sales.py"),
+            *(
+                (f"migrate/{page}.md", heading, "test_sales.py")
+                for page in ("redis-py", "set-nx")
+                for heading in ("Before", "After")
+            ),
             ("operate.md", "Several Python workers", "test_metrics.py"),
         ]
     ),
@@ -65,14 +74,14 @@ CLAIMS = [
     Claim(
         "core/docs/jobs.md",
         ["java"],
-        "bindings/java/spring-tests/src/test/java/dev/fencelock/spring/ScheduledJobTest.java",
+        f"{SPRING_TESTS}/ScheduledJobTest.java",
         "jobs.md",
         "Spring's *",
     ),
     Claim(
         "core/docs/jobs.md",
         ["java"],
-        "bindings/java/spring-tests/src/test/java/dev/fencelock/spring/DocsTest.java",
+        f"{SPRING_TESTS}/DocsTest.java",
         "Leader election",
         "Leader election",
     ),
@@ -109,26 +118,26 @@ CLAIMS = [
     Claim(
         "core/docs/spring.md",
         ["java"],
-        "bindings/java/spring-tests/src/test/java/dev/fencelock/spring/DocsTest.java",
+        f"{SPRING_TESTS}/DocsTest.java",
         "spring.md",
     ),
     Claim(
         "bindings/java/spring-boot-starter/README.md",
         ["java"],
-        "bindings/java/spring-tests/src/test/java/dev/fencelock/spring/DocsTest.java",
+        f"{SPRING_TESTS}/DocsTest.java",
         "README.md",
     ),
     Claim(
         "README.md",
         ["java"],
-        "bindings/java/spring-tests/src/test/java/dev/fencelock/spring/DocsTest.java",
+        f"{SPRING_TESTS}/DocsTest.java",
         "../../../README.md",
         "Sell the last unit once",
     ),
     Claim(
         "core/docs/frameworks.md",
         ["java"],
-        "bindings/java/spring-tests/src/test/java/dev/fencelock/spring/WebFluxTest.java",
+        f"{SPRING_TESTS}/WebFluxTest.java",
         "frameworks.md",
         "WebFlux",
     ),
@@ -147,28 +156,20 @@ CLAIMS = [
         "NestJS",
     ),
     Claim("core/docs/frameworks.md", ["js"], "bindings/node/tests/orms.test.mjs", "frameworks.md"),
-    Claim(
-        "core/docs/migrate/hand-written.md",
-        ["java"],
-        "bindings/java/spring-tests/src/test/java/dev/fencelock/spring/Release.java",
-        "hand-written.md",
-    ),
-    Claim(
-        "core/docs/migrate/README.md",
-        ["java"],
-        "bindings/java/spring-tests/src/test/java/dev/fencelock/spring/Lock4jTest.java",
-        "From lock4j",
-        "From lock4j",
-    ),
-    Claim(
-        "core/docs/migrate/README.md", ["java"], "tests/e2e/interop/test_java_pages.py", "migrate"
-    ),
-    Claim("core/docs/migrate/README.md", ["js"], "bindings/node/tests/migrate.test.mjs", "migrate"),
-    Claim(
-        "core/docs/migrate/README.md",
-        ["python"],
-        "bindings/python/tests/test_migration_docs.py",
-        "migrate",
+    *(
+        Claim(f"core/docs/migrate/{page}", [language], test, page)
+        for page, language, test in [
+            ("set-nx.md", "java", f"{SPRING_TESTS}/MigrationPagesTest.java"),
+            ("mongodb-counter.md", "java", f"{SPRING_TESTS}/MigrationPagesTest.java"),
+            ("zookeeper.md", "java", f"{SPRING_TESTS}/MigrationPagesTest.java"),
+            ("redisson.md", "java", f"{SPRING_TESTS}/RedissonPageTest.java"),
+            ("lock4j.md", "java", f"{SPRING_TESTS}/Lock4jTest.java"),
+            ("README.md", "java", "tests/e2e/interop/test_java_pages.py"),
+            ("shedlock.md", "java", "tests/e2e/interop/test_java_pages.py"),
+            ("redlock.md", "js", "bindings/node/tests/migrate.test.mjs"),
+            ("mongodb-counter.md", "python", "bindings/python/tests/test_migration_docs.py"),
+            ("zookeeper.md", "python", "bindings/python/tests/test_migration_docs.py"),
+        ]
     ),
     Claim(
         "bindings/java/README.md",

@@ -9,11 +9,12 @@ from contextlib import contextmanager
 import pages
 
 MIGRATE = "core/docs/migrate/README.md"
+REDIS_PY = "core/docs/migrate/redis-py.md"
 
 
-def replacement(old: str) -> list[str]:
-    """Returns the code that the migration table offers in place of `old`."""
-    (row,) = re.findall(rf"^\|[^|]*{re.escape(old)}[^|]*\|(.*)", pages.text(MIGRATE), re.MULTILINE)
+def replacement(page: str, old: str) -> list[str]:
+    """Returns the code that the page's table offers in place of `old`."""
+    (row,) = re.findall(rf"^\|[^|]*{re.escape(old)}[^|]*\|(.*)", pages.text(page), re.MULTILINE)
     return re.findall(r"`([^`]+)`", row)
 
 

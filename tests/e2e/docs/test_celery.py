@@ -5,11 +5,12 @@ import re
 import signal
 import sys
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import pages
 import programs
 import pytest
+import recipes
 from redis import Redis
 from services import Process, Service, wait_until, with_ttl
 
@@ -59,12 +60,15 @@ EXPORT = Recipe(
     "assert request_export(1) and not request_export(1)",
 )
 SELL = Recipe(
-    DJANGO + pages.code("core/docs/frameworks.md", "python", "Django"),
+    DJANGO + recipes.django(fenced=True),
     "product/1",
     "Product.objects.bulk_create([Product(pk=1, stock=2)]); sell_later.delay(1, 'a')",
     runs_of_a_duplicate=1,
 )
-each_recipe = pytest.mark.parametrize("recipe", [SHIP, EXPORT, SELL], ids=lambda one: one.lock)
+PLAIN_SELL = replace(SELL, code=DJANGO + recipes.django(fenced=False))
+each_recipe = pytest.mark.parametrize(
+    "recipe", [SHIP, EXPORT, PLAIN_SELL, SELL], ids=["ship", "export", "plain sale", "fenced sale"]
+)
 
 
 def call(service: Service, recipe: Recipe, calls: str, ttl: int = 300) -> None:
@@ -240,6 +244,16 @@ def test_a_job_runs_again_if_redis_forgot_its_lock(service: Service, recipe: Rec
     service.proceed()
     wait_until(lambda: service.events("SUCCESS", "FAILURE"))
     assert service.events(*STEPS) == ["begin", "end", "begin", "end", "SUCCESS"]
+
+
+def test_a_plain_sale_sells_once_although_a_loss_repeats_its_job(service: Service) -> None:
+    call(service, PLAIN_SELL, PLAIN_SELL.enqueue)
+    start_worker(service)
+    service.wait_for("begin")
+    service.rival.force_release(PLAIN_SELL.lock)
+    service.proceed()
+    wait_until(lambda: service.events("SUCCESS", "FAILURE"))
+    assert service.events("RETRY", *STEPS) == ["begin", "end", "RETRY", "SUCCESS"]
 
 
 def test_a_sale_is_retried_if_its_lock_was_lost_before_its_transaction(service: Service) -> None:

@@ -12,8 +12,9 @@ import fencelock
 import pages
 import programs
 import pytest
+import recipes
 import redis
-from migration import MIGRATE, own_server, replacement
+from migration import REDIS_PY, own_server, replacement
 from redis import Redis
 from services import Service, wait_until, with_ttl
 
@@ -29,7 +30,9 @@ def server() -> Iterator[Redis]:
 
 
 def calls_of(old: str) -> str:
-    return "\n".join(code for code in replacement(old) if code.startswith("lease."))
+    calls = [code for code in replacement(REDIS_PY, old) if code.startswith("lease.")]
+    assert calls
+    return "\n".join(calls)
 
 
 @pytest.mark.parametrize("old", ["`reacquire()`", "`owned()` before"])
@@ -52,7 +55,7 @@ def test_a_guarded_release_never_raises_and_frees_only_its_own_lock(
     lock: Any = server.lock(key, timeout=300)
     code = "if lock.owned(): lock.release()"
     if library == "fencelock":
-        lock, (code,) = service.rival.lock("import"), replacement(code)
+        lock, (code,) = service.rival.lock("import"), replacement(REDIS_PY, code)
     with ThreadPoolExecutor(1) as thread:
         if case == "busy":
             server.set(key, "another holder", ex=300)
@@ -77,7 +80,7 @@ def test_the_replacement_of_extend_keeps_the_lock_as_long(
     lock.acquire()
     exec(f"lock.{old}", {"lock": lock})
     lease = service.rival.lock("new", ttl=5, renew=False).acquire()
-    exec(replacement(f"`{old}`")[index], {"lease": lease})
+    exec(replacement(REDIS_PY, f"`{old}`")[index], {"lease": lease})
     for name in "old", "new":
         assert seconds - 2 < server.pttl(service.prefix + name) / 1000 <= seconds
 
@@ -124,7 +127,7 @@ def test_g1_the_replacement_of_a_lock_in_djangos_cache_shares_its_key(
     from django.core.cache.backends.base import BaseCache
 
     cache = BaseCache({"KEY_PREFIX": service.prefix})
-    (new,) = re.findall(r"`(client\.lock\(cache.*?)`", pages.text(MIGRATE))
+    (new,) = re.findall(r"`(client\.lock\(cache.*?)`", pages.text(REDIS_PY))
     with (
         fencelock.connect(server, prefix="") as client,
         server.lock(cache.make_key("import"), timeout=300),
@@ -153,7 +156,9 @@ def test_only_a_lock_in_another_database_survives_clearing_djangos_cache(
 def test_work_that_renews_by_itself_has_no_limit_but_frees_the_lock_if_it_hangs(
     service: Service,
 ) -> None:
-    (option,) = (code for code in replacement("`reacquire()`") if code.startswith("renew="))
+    (option,) = (
+        code for code in replacement(REDIS_PY, "`reacquire()`") if code.startswith("renew=")
+    )
     options: dict[str, Any] = eval(f"dict({option})")
     lease = service.rival.lock("import", ttl=2, **options).acquire()
     lease.renew(300)
@@ -251,10 +256,12 @@ while True:
     assert service.state("shop/leader") == "free"
 
 
-def test_the_fastapi_recipe_works_after_its_lifespan_has_ended(service: Service) -> None:
-    page = "core/docs/frameworks.md"
-    lifespan = pages.code(page, "python", "Shutdown and background tasks")
-    code = pages.code(page, "python", "FastAPI").replace("app = FastAPI()\n", lifespan)
+@recipes.plain_and_fenced
+def test_the_fastapi_recipe_works_after_its_lifespan_has_ended(
+    service: Service, fenced: bool
+) -> None:
+    lifespan = pages.code(recipes.PAGE, "python", "Shutdown and background tasks")
+    code = recipes.replaced(recipes.fastapi(fenced), "app = FastAPI()\n", lifespan)
     calls = """
 from fastapi.testclient import TestClient
 

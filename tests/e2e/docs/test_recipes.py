@@ -6,21 +6,23 @@ from pathlib import Path
 import pages
 import programs
 import pytest
+import recipes
 
 pytestmark = pytest.mark.slow
 
 JOBS = "core/docs/jobs.md"
-FRAMEWORKS = "core/docs/frameworks.md"
 
 
-def run(page: str, headings: list[str], imports: str, calls: str, folder: Path) -> None:
-    code = "\n".join(pages.code(page, "python", heading) for heading in headings)
+def run(code: str, imports: str, calls: str, folder: Path) -> None:
     # The id is a part of the lock's name, and the server is shared.
     product = f"PRODUCT = {random.getrandbits(30)}"
     programs.run_page("python", "\n".join([imports, code, product, calls]), folder)
 
 
-def test_fastapi_sells_the_last_unit_once_and_reports_a_busy_lock(tmp_path: Path) -> None:
+@recipes.plain_and_fenced
+def test_fastapi_sells_the_last_unit_once_and_reports_a_busy_lock(
+    tmp_path: Path, fenced: bool
+) -> None:
     calls = """
 from fastapi.testclient import TestClient
 
@@ -32,19 +34,22 @@ with TestClient(app) as browser:
     with client.lock(f"product/{PRODUCT}"):
         assert browser.post(path).status_code == 503
 """
-    run(FRAMEWORKS, ["FastAPI"], "from fastapi_service import *", calls, tmp_path)
+    run(recipes.fastapi(fenced), "from fastapi_service import *", calls, tmp_path)
 
 
-def test_a_django_view_and_a_celery_task_sell_each_unit_once(tmp_path: Path) -> None:
-    calls = """
+@recipes.plain_and_fenced
+def test_a_django_view_and_a_celery_task_sell_each_unit_once(tmp_path: Path, fenced: bool) -> None:
+    calls = f"""
 from fencelock.django.models import Fence
 
 Product.objects.create(pk=PRODUCT, stock=2)
 assert sell_later.apply([PRODUCT, "a"]).get()
 assert [buy(HttpRequest(), PRODUCT, order).status_code for order in "abbc"] == [201, 201, 201, 409]
-assert Fence.objects.count() == 1
+assert Fence.objects.count() == {int(fenced)}
+with client.lock(f"product/{{PRODUCT}}").acquire():
+    assert buy(HttpRequest(), PRODUCT, "d").status_code == 503
 """
-    run(FRAMEWORKS, ["Django"], "from django_service import Order, Product", calls, tmp_path)
+    run(recipes.django(fenced), "from django_service import Order, Product", calls, tmp_path)
 
 
 def test_a_bound_celery_task_and_apscheduler_skip_a_job_whose_lock_is_busy(tmp_path: Path) -> None:
@@ -71,4 +76,5 @@ for _ in range(2):
 assert done[1:] == ["carts"]
 """
     own = "done = []\nsend_parcel = done.append\ndelete_old_carts = lambda: done.append('carts')"
-    run(JOBS, ["Celery", "APScheduler"], own, calls, tmp_path)
+    code = "\n".join(pages.code(JOBS, "python", heading) for heading in ("Celery", "APScheduler"))
+    run(code, own, calls, tmp_path)

@@ -10,11 +10,11 @@ from http.client import HTTPConnection
 import pages
 import programs
 import pytest
+import recipes
+from recipes import PAGE, plain_and_fenced
 from services import Process, Service, wait_until, with_ttl
 
 pytestmark = pytest.mark.slow
-
-PAGE = "core/docs/frameworks.md"
 
 # A request works inside its transaction. A background task needs time to clean up.
 OWN = """
@@ -75,9 +75,14 @@ async def save_history(connection, chat_id, history):
 
 class Server:
     def __init__(
-        self, service: Service, *options: str, background: bool = False, chat: bool = False
+        self,
+        service: Service,
+        *options: str,
+        fenced: bool = False,
+        background: bool = False,
+        chat: bool = False,
     ) -> None:
-        code = pages.code(PAGE, "python", "FastAPI")
+        code = recipes.fastapi(fenced)
         if background:
             lifespan = pages.code(PAGE, "python", "Shutdown and background tasks")
             code = code.replace("app = FastAPI()\n", lifespan).replace("sleep(60)", "sleep(0.1)")
@@ -126,8 +131,9 @@ def chat(service: Service) -> Server:
     return server
 
 
-def test_g13_a_request_keeps_its_lock_and_ends_after_term(service: Service) -> None:
-    server = Server(service)
+@plain_and_fenced
+def test_g13_a_request_keeps_its_lock_and_ends_after_term(service: Service, fenced: bool) -> None:
+    server = Server(service, fenced=fenced)
     with server.buy() as browser:
         service.wait_for("begin")
         server.terminate()
@@ -138,8 +144,11 @@ def test_g13_a_request_keeps_its_lock_and_ends_after_term(service: Service) -> N
     assert (server.orders(), service.state("product/1")) == (1, "free")
 
 
-def test_g7_a_request_ends_and_releases_after_its_client_has_gone(service: Service) -> None:
-    server = Server(service)
+@plain_and_fenced
+def test_g7_a_request_ends_and_releases_after_its_client_has_gone(
+    service: Service, fenced: bool
+) -> None:
+    server = Server(service, fenced=fenced)
     with service.rival.lock("product/1"), server.buy():
         wait_until(lambda: service.rival.inspect("product/1").queue)
     service.wait_for("begin")
@@ -175,8 +184,11 @@ def test_g7_a_disconnect_passes_a_streams_lock_on(service: Service, chat: Server
     wait_until(lambda: service.state("chat/1") == "free")
 
 
-def test_a_request_that_outlasts_the_graceful_shutdown_stores_nothing(service: Service) -> None:
-    server = Server(service, "--timeout-graceful-shutdown=1")
+@plain_and_fenced
+def test_a_request_that_outlasts_the_graceful_shutdown_stores_nothing(
+    service: Service, fenced: bool
+) -> None:
+    server = Server(service, "--timeout-graceful-shutdown=1", fenced=fenced)
     with server.buy():
         service.wait_for("begin")
         server.terminate()

@@ -23,7 +23,7 @@ ZOOKEEPER = os.environ["FENCELOCK_TEST_ZOOKEEPER_URL"].removeprefix("zookeeper:/
 
 IMPORTS = "package page;\nimport dev.fencelock.*;\nimport java.time.Duration;\n"
 TEMPLATES = {
-    "Two deployments": """
+    "README.md": """
 public final class Release1 {
     public static void locked(
             java.util.concurrent.locks.Lock old,
@@ -33,7 +33,7 @@ public final class Release1 {
     }
 }
 """,
-    "From ShedLock": """
+    "shedlock.md": """
 public final class Nightly {
     @interface Scheduled { String cron(); }
     @interface SchedulerLock { String name(); String lockAtMostFor(); String lockAtLeastFor(); }
@@ -50,46 +50,45 @@ public final class Nightly {
 }
 """,
 }
-# The heading, the first call in a row's left cell, and a method for the first in its right cell.
+# The page, the first call in a row's left cell, and a method for the first in its right cell.
 ROWS = [
     (
-        "From a ZooKeeper lock",
+        "zookeeper.md",
         "acquire()",
         "void curatorAcquire(NamedLock lock) throws Exception { %s; }",
     ),
     (
-        "From Redisson",
+        "redisson.md",
         "isHeldByCurrentThread()",
         "boolean redissonCheck(NamedLock lock) { return %s; }",
     ),
     (
-        "From Redisson",
+        "redisson.md",
         "unlockAsync(threadId)",
         "java.util.concurrent.CompletableFuture<RustLock> lockForAWorker(NamedLock lock) {"
         " return %s; }",
     ),
     (
-        "From Hazelcast",
+        "hazelcast.md",
         "isLockedByCurrentThread()",
         "boolean hazelcastCheck(NamedLock lock) { return %s; }",
     ),
     (
-        "From ShedLock",
+        "shedlock.md",
         "LockExtender",
         "void shedLockExtend(NamedLock lock, Duration duration) { %s; }",
     ),
 ]
 
 
-def section(heading: str) -> str:
-    page = (ROOT / "core/docs/migrate/README.md").read_text(encoding="utf-8")
-    return page.split(f"\n## {heading}\n")[1].split("\n## ")[0]
+def text(page: str) -> str:
+    return (ROOT / "core/docs/migrate" / page).read_text(encoding="utf-8")
 
 
-def replacement(heading: str, old: str) -> str:
+def replacement(page: str, old: str) -> str:
     """Returns the code that a table offers for an old call, as calls on ``lock``."""
     row = rf"(?m)^\| `{re.escape(old)}`[^|]*\|[^`|]*`(.*?)`"
-    (code,) = re.findall(row, section(heading))
+    (code,) = re.findall(row, text(page))
     return re.sub(r"(\w+\()", r"lock.\1", code)
 
 
@@ -100,8 +99,8 @@ def classes(tmp_path_factory: pytest.TempPathFactory) -> str:
     sources, built = tmp_path_factory.mktemp("sources"), tmp_path_factory.mktemp("classes")
     methods = [f"public static {method % replacement(*row)}\n" for *row, method in ROWS]
     (sources / "Rows.java").write_text(f"{IMPORTS}public final class Rows {{{''.join(methods)}}}")
-    for heading, template in TEMPLATES.items():
-        (code,) = re.findall(r"^```java\n(.*?)^```$", section(heading), re.MULTILINE | re.DOTALL)
+    for page, template in TEMPLATES.items():
+        (code,) = re.findall(r"^```java\n(.*?)^```$", text(page), re.MULTILINE | re.DOTALL)
         title = re.findall(r"class (\w+)", template)[0]
         (sources / f"{title}.java").write_text(IMPORTS + template % code)
     path = f"{JAR}:{libraries}:{built}"

@@ -19,13 +19,9 @@ def print_invoice(connection: Connection, order: int) -> None:
     assert connection.execute(text("SELECT stock FROM product")).scalar_one() == 97 and order
 
 
-def reserve_one_unit(connection: Connection) -> None:
-    assert connection.execute(text("SELECT stock FROM product")).scalar_one()
-
-
 def read_stock(engine: Engine) -> int:
     with engine.connect() as connection:
         return int(connection.execute(text("SELECT stock FROM product")).scalar_one())
 
 
-__all__ = ["engine", "print_invoice", "read_stock", "reserve_one_unit", "sell_one_unit"]
+__all__ = ["engine", "print_invoice", "read_stock", "sell_one_unit"]

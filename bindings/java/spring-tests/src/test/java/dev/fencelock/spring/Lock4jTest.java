@@ -93,7 +93,7 @@ class Lock4jTest {
 
     @BeforeAll
     static void start(@TempDir Path folder) throws IOException {
-        String page = Release.section("README.md", "From lock4j", "From lock4j");
+        String page = Release.page("lock4j.md");
         release = new Release(folder, page);
         // Both need the same class loader, or Spring 5 would define lock4j's proxy class twice.
         before = release.start(app(), "lock4j.primary-executor=" + RedisTemplateLockExecutor.class.getName());

@@ -1,7 +1,6 @@
 package dev.fencelock.spring;
 
 import static dev.fencelock.spring.Release.replace;
-import static dev.fencelock.spring.Release.section;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertNull;
@@ -12,8 +11,11 @@ import com.mongodb.client.MongoClients;
 import com.mongodb.client.MongoDatabase;
 import com.mongodb.client.model.IndexOptions;
 import com.mongodb.client.model.Updates;
+import dev.fencelock.Fencelock;
 import dev.fencelock.LockLostException;
 import dev.fencelock.LockTimeoutException;
+import dev.fencelock.NamedLock;
+import dev.fencelock.RustLock;
 import java.io.IOException;
 import java.lang.reflect.Method;
 import java.nio.file.Path;
@@ -24,6 +26,7 @@ import java.util.Collections;
 import java.util.Deque;
 import java.util.HashSet;
 import java.util.List;
+import java.util.Optional;
 import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArrayList;
@@ -101,8 +104,17 @@ class MigrationPagesTest {
         return read;
     }
 
+    /** Returns the text below a heading, in the Spring example of the old lock on a backend. */
+    private static String section(String backend, String heading) throws IOException {
+        if (backend.equals("Redis")) {
+            return Release.section("set-nx.md", "Spring", heading);
+        }
+        String page = backend.equals("MongoDB") ? "mongodb-counter.md" : "zookeeper.md";
+        return Release.section(page, "A Spring service", heading);
+    }
+
     /** Calls a method of a bean, whose class only exists at run time. */
-    private static Object call(App app, String bean, String name, Object... arguments) {
+    static Object call(App app, String bean, String name, Object... arguments) {
         Object service = app.context().getBean(bean);
         Method method = BeanUtils.findMethodWithMinimalParameters(service.getClass(), name);
         return ReflectionUtils.invokeMethod(method, service, arguments);
@@ -182,6 +194,20 @@ class MigrationPagesTest {
             assertEquals(Arrays.asList(false, true), results, race.toString());
         }
 
+        /** Asserts that the page's form for passing a lock on keeps its own thread out. */
+        void assertBelongsToNoThread(Supplier<Optional<RustLock>> attempt) {
+            RustLock held = attempt.get().get();
+            assertEquals(Optional.empty(), attempt.get());
+            assertNull(Race.spawn(held::close).join());
+            attempt.get().get().close();
+        }
+
+        void assertRemedyBelongsToNoThread(String backend, App app) throws IOException {
+            assertTrue(section(backend, "After").contains("tryAcquireAsync()"));
+            NamedLock lock = app.bean(Fencelock.class).lock("passed-on");
+            assertBelongsToNoThread(() -> lock.tryAcquireAsync().join());
+        }
+
         /** Returns a call that adds its result to the list. */
         Executable into(List<Object> results, App app) {
             return () -> results.add(serve(app));
@@ -252,6 +278,21 @@ class MigrationPagesTest {
             for (App[] pair : new App[][] {{old1, old2}, {old1, new1}, {new1, old1}, {new1, new2}, {new1, new1}}) {
                 assertTriesOnce(pair[0], pair[1]);
             }
+        }
+
+        @Test
+        void g1AHelperThatReturnsItsLockExcludesOldInstancesAndItsOwnThread() throws IOException {
+            App app = release(section("Redis", "A lock that outlives") + newCode).start(app());
+            Supplier<Optional<RustLock>> attempt =
+                    () -> ((Optional<?>) call(app, "redisLock", "tryLock", "product/1")).map(RustLock.class::cast);
+            assertBelongsToNoThread(attempt);
+            setStock(STOCK);
+            RustLock held = attempt.get().get();
+            assertEquals(false, serve(old1));
+            held.close();
+            Race race = Race.whileHeld(() -> serve(old1), () -> assertEquals(Optional.empty(), attempt.get()));
+            assertEquals("A: ok; B: ok", race.toString());
+            assertEquals(STOCK - 1, database.stock());
         }
 
         @Test
@@ -370,6 +411,11 @@ class MigrationPagesTest {
         }
 
         @Test
+        void g1ALockForAWorkerExcludesItsOwnThread() throws IOException {
+            assertRemedyBelongsToNoThread("MongoDB", new1);
+        }
+
+        @Test
         void withTheCounterAPauseSellsTheLastUnitTwice() {
             setStock(shop, 1);
             Runnable expire = () -> shop.getCollection("locks").updateOne(new Document(), Updates.set("expire", 0));
@@ -416,7 +462,7 @@ class MigrationPagesTest {
             closeLater(zk::close);
             closeLater(() -> zk.deleteRecursive("/" + id));
 
-            String service = section("ZooKeeper", "ZooKeeper");
+            String service = section("ZooKeeper", "A Spring service");
             Release before = release(service + own("Before"));
             old1 = before.start(app());
             old2 = before.start(app());
@@ -457,6 +503,11 @@ class MigrationPagesTest {
         }
 
         @Test
+        void g1ALockForAWorkerExcludesItsOwnThread() throws IOException {
+            assertRemedyBelongsToNoThread("ZooKeeper", new1);
+        }
+
+        @Test
         void withZkClientAPauseGivesOutACodeTwice() {
             assertBothGet("ORDER-1", old1, old2, this::expire);
         }
@@ -473,7 +524,7 @@ class MigrationPagesTest {
 
         @Test
         void g11WithTheAnnotationAPauseGivesOutDistinctCodes() throws IOException {
-            String code = section("ZooKeeper", "ZooKeeper") + own("After");
+            String code = section("ZooKeeper", "A Spring service") + own("After");
             code = replace(replace(code, "orderLock.lock();", ""), "orderLock.unlock();", "");
             String annotations = replace(fenceAnnotations("ZooKeeper"), "@Locked", "@dev.fencelock.spring.Locked");
             Release fenced = release(replace(code, "public String next", annotations + " public String next"));

@@ -38,6 +38,8 @@ final class Release implements AutoCloseable {
                     "java.util.function.*",
                     "org.I0Itec.zkclient.*",
                     "org.bson.Document",
+                    "org.redisson.api.RLock",
+                    "org.redisson.api.RedissonClient",
                     "org.springframework.beans.factory.annotation.*",
                     "org.springframework.context.annotation.*",
                     "org.springframework.core.annotation.Order",
@@ -87,15 +89,14 @@ final class Release implements AutoCloseable {
         settings = yaml.getObject().entrySet().stream().map(Object::toString).collect(Collectors.toList());
     }
 
-    /** Returns the text below a heading, in the page's part about a backend. */
-    static String section(String backend, String heading) throws IOException {
-        return section("hand-written.md", backend, heading);
+    /** Returns a page on migration. */
+    static String page(String file) throws IOException {
+        return new String(Files.readAllBytes(Paths.get("../../../core/docs/migrate", file)), UTF_8);
     }
 
     /** Returns the text below a heading, in one part of a page on migration. */
     static String section(String file, String title, String heading) throws IOException {
-        byte[] page = Files.readAllBytes(Paths.get("../../../core/docs/migrate", file));
-        return Stream.of(new String(page, UTF_8).split("\n## "))
+        return Stream.of(page(file).split("\n## "))
                 .filter(part -> part.startsWith(title))
                 .flatMap(part -> Stream.of(part.split("\n### ")))
                 .filter(section -> section.startsWith(heading))

@@ -1,0 +1,110 @@
+package dev.fencelock.spring;
+
+import static dev.fencelock.spring.Release.replace;
+import static org.assertj.core.api.Assertions.assertThat;
+
+import java.io.IOException;
+import java.nio.file.Path;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.UUID;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CopyOnWriteArrayList;
+import org.junit.jupiter.api.AfterAll;
+import org.junit.jupiter.api.BeforeAll;
+import org.junit.jupiter.api.Tag;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
+import org.redisson.Redisson;
+import org.redisson.api.RedissonClient;
+import org.redisson.config.Config;
+import org.springframework.context.annotation.Bean;
+
+/** Runs each deployment of redisson.md next to the previous one. Deployment 0 is the old code. */
+@Tag("slow")
+class RedissonPageTest {
+    private static final String NAME = "product-" + UUID.randomUUID() + "/";
+    private static final List<Release> RELEASES = new ArrayList<>();
+    private static final List<App> APPS = new ArrayList<>();
+    private static Database database;
+
+    static class OwnRedisson {
+        @Bean(destroyMethod = "shutdown")
+        RedissonClient redisson() {
+            Config config = new Config();
+            config.useSingleServer().setAddress(Database.serverUrl("redis"));
+            return Redisson.create(config);
+        }
+    }
+
+    @BeforeAll
+    static void start(@TempDir Path folder) throws IOException {
+        database = new Database("postgresql");
+        database.run("DROP TABLE fencelock_fence"); // the plain lock needs no table
+        String first = replace(section("Deployment 1"), "redis://127.0.0.1/0", Database.serverUrl("redis"));
+        // The classes of deployment 2 hide those of deployment 1.
+        for (String code : new String[] {section("Before"), first, section("Deployment 2") + first}) {
+            code = replace(code, "product/", NAME).replace("tryLock(5", "tryLock(1").replace("\"5s\"", "\"1s\"");
+            App app = new App(database).beans(OwnRedisson.class, MigrationPagesTest.PausingJdbcTemplate.class);
+            Release release = new Release(folder, code);
+            RELEASES.add(release);
+            APPS.add(release.start(APPS.isEmpty() ? app.withoutStarter() : app));
+        }
+    }
+
+    private static String section(String heading) throws IOException {
+        return Release.section("redisson.md", heading, heading);
+    }
+
+    @AfterAll
+    static void stop() throws IOException {
+        for (Release release : RELEASES) {
+            release.close();
+        }
+        database.close();
+    }
+
+    private static boolean buy(int deployment) {
+        return (Boolean) MigrationPagesTest.call(APPS.get(deployment), "checkout", "buy", 1L);
+    }
+
+    /** Returns the results of a buyer who comes while the holder has read the last unit, and of that holder. */
+    private static List<Boolean> meet(int holder, int buyer) {
+        database.run("UPDATE product SET stock = 1");
+        List<Boolean> results = new CopyOnWriteArrayList<>();
+        Race race = Race.whileHeld(() -> results.add(buy(holder)), () -> results.add(buy(buyer)));
+        assertThat(race).hasToString("A: ok; B: ok");
+        return results;
+    }
+
+    @ParameterizedTest
+    @CsvSource({"0, 1", "1, 0", "1, 2", "2, 1", "2, 2"})
+    void g1ABuyerWaitsForTheHolderAndThenGetsFalse(int holder, int buyer) {
+        assertThat(meet(holder, buyer)).containsExactly(false, true);
+    }
+
+    @Test
+    void skippingDeployment1SellsTheLastUnitTwice() {
+        assertThat(meet(0, 2)).containsExactly(true, true);
+    }
+
+    @ParameterizedTest
+    @CsvSource({"0, 1", "1, 2"})
+    void g1EachDeploymentLosesNoUpdateNextToThePreviousOne(int previous, int next) {
+        database.run("UPDATE product SET stock = 1000");
+        List<CompletableFuture<Throwable>> buyers = new ArrayList<>();
+        // Each instance has more buyers than connections.
+        for (int i = 0; i < 24; i++) {
+            int deployment = i % 2 == 0 ? previous : next;
+            buyers.add(Race.spawn(() -> {
+                for (int unit = 0; unit < 5; unit++) {
+                    Race.await("a sale", () -> buy(deployment));
+                }
+            }));
+        }
+        assertThat(buyers).map(CompletableFuture::join).containsOnlyNulls();
+        assertThat(database.stock()).isEqualTo(1000 - 24 * 5);
+    }
+}

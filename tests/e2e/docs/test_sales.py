@@ -1,0 +1,301 @@
+"""The pages' sales in Python lose no update, next to their old code or under double clicks.
+
+A sale reads the stock from PostgreSQL and writes it back. Its commit is slow, so that a second
+holder, or a release before the commit, loses an update.
+"""
+
+import socket
+import sys
+import threading
+import uuid
+from collections import Counter
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+
+import fencelock
+import httpx
+import pages
+import programs
+import psycopg
+import pytest
+import recipes
+import redis_lock
+from migration import REDIS_PY, own_server
+from recipes import replaced
+from redis import Redis
+from services import Service, wait_until
+
+pytestmark = pytest.mark.slow
+
+SET_NX = "core/docs/migrate/set-nx.md"
+STOCK = 100_000
+TABLES = f"""
+CREATE TABLE users AS SELECT 1 AS id, 0 AS visits;
+CREATE TABLE products AS SELECT 1 AS id, {STOCK} AS stock;
+CREATE TABLE orders (id serial, user_id int);
+CREATE TABLE sales (id text PRIMARY KEY);
+CREATE FUNCTION pause() RETURNS trigger LANGUAGE plpgsql
+    AS 'BEGIN PERFORM pg_sleep(0.03); RETURN NULL; END';
+CREATE CONSTRAINT TRIGGER slow_commit AFTER UPDATE ON products INITIALLY DEFERRED
+    FOR EACH ROW EXECUTE FUNCTION pause();
+"""
+
+SQLALCHEMY = """
+from sqlalchemy import create_engine, text
+
+engine = create_engine(DATABASE.replace("://", "+psycopg://"))
+
+def sell_one_unit(connection, product_id):
+    stock = connection.scalar(text(f"SELECT stock FROM products WHERE id = {product_id}"))
+    connection.execute(text(f"UPDATE products SET stock = {stock - 1} WHERE id = {product_id}"))
+"""
+DJANGO = """
+import django, psycopg
+from django.conf import settings
+
+login = {key.upper(): value for key, value in psycopg.conninfo.conninfo_to_dict(DATABASE).items()}
+login |= {"NAME": login.pop("DBNAME"), "ENGINE": "django.db.backends.postgresql"}
+cache = {"BACKEND": "django_redis.cache.RedisCache", "LOCATION": "redis://127.0.0.1/0"}
+settings.configure(
+    DATABASES={"default": login | {"ATOMIC_REQUESTS": True}},
+    CACHES={"default": cache | {"KEY_PREFIX": "shop"}},
+    ROOT_URLCONF=__name__,
+    ALLOWED_HOSTS=["*"],
+)
+django.setup()
+
+from django.db import models
+from django.urls import path
+
+class Product(models.Model):
+    stock = models.IntegerField()
+
+    class Meta:
+        app_label, db_table = "service", "products"
+
+class Order(models.Model):
+    id = models.CharField(primary_key=True)
+
+    class Meta:
+        app_label, db_table = "service", "sales"
+"""
+# The login has loaded the product, and the session keeps it. The pool is smaller than a crowd.
+FASTAPI = """
+from fastapi_service import *
+
+engine = create_async_engine(DATABASE.replace("://", "+psycopg://"), pool_size=2, max_overflow=0)
+
+async def get_session():
+    async with AsyncSession(engine, expire_on_commit=EXPIRES) as session:
+        yield session
+
+async def current_user(session: Annotated[AsyncSession, Depends(get_session)]):
+    session.info["seen"] = await session.get_one(Product, 1)
+    return await session.get_one(User, 1)
+"""
+
+
+class Shop:
+    def __init__(self, url: str) -> None:
+        self.url = url
+        self.setting = f"DATABASE = {url!r}"
+
+    def sold(self) -> int:
+        with psycopg.connect(self.url) as database:
+            ((stock,),) = database.execute("SELECT stock FROM products")
+        return STOCK - int(stock)
+
+
+@pytest.fixture
+def shop() -> Iterator[Shop]:
+    url, name = programs.server("postgresql"), f"shop_{uuid.uuid4().hex}"
+    with psycopg.connect(url, autocommit=True) as server:
+        server.execute(f"CREATE DATABASE {name}")
+        shop = Shop(f"{url.rpartition('/')[0]}/{name}")
+        with psycopg.connect(shop.url) as database:
+            database.execute(TABLES)
+        yield shop
+        server.execute(f"DROP DATABASE {name} WITH (FORCE)")
+
+
+# The pause leaves the key free at times, or the old instance would starve.
+BUYERS = """
+import concurrent.futures, random, time
+from steps import may_end, report
+
+def keep_buying(_):
+    while not may_end():
+        if buy(1):
+            report(__file__[-6:-3])
+        time.sleep(random.uniform(0, 0.2))
+
+with concurrent.futures.ThreadPoolExecutor(2) as pool:
+    list(pool.map(keep_buying, range(2)))
+"""
+OLD_VIEW = """
+from django.core.cache import cache
+from django.db import transaction
+from django.http import HttpResponse
+
+@transaction.non_atomic_requests
+def buy(request, pk):
+    with cache.lock(f"product/{pk}", timeout=60, blocking_timeout=5), transaction.atomic():
+        product = Product.objects.get(pk=pk)
+        product.stock -= 1
+        product.save()
+    return HttpResponse(status=201)
+"""
+AS_FUNCTION = """
+from django.test import Client
+
+urlpatterns = [path("<int:pk>", buy)]
+buy = lambda pk: Client().post(f"/{pk}").status_code == 201
+"""
+
+
+def lost_in_rollout(service: Service, shop: Shop, old: str, new: str) -> int:
+    """Returns the lost updates of an old and a new instance, which sell until both have sold 20."""
+    with own_server("redis") as (url, _):
+        for name, code in ("old", old), ("new", new):
+            code = replaced(code, "redis://127.0.0.1/0", url)
+            service.write(f"{name}.py", shop.setting, code, BUYERS)
+        instances = [service.python(name) for name in ("old.py", "new.py")]
+        service.wait_for("old", 20)
+        service.wait_for("new", 20)
+        service.proceed()
+        assert [instance.wait(programs.LIMIT) for instance in instances] == [0, 0]
+    return len(service.reports()) - shop.sold()
+
+
+@pytest.mark.parametrize("page", [REDIS_PY, SET_NX])
+@pytest.mark.parametrize("removed", ["", ' prefix="",'], ids=["as printed", "without the prefix"])
+def test_g1_only_the_old_key_keeps_a_rollout_from_losing_updates(
+    service: Service, shop: Shop, page: str, removed: str
+) -> None:
+    before, after = (SQLALCHEMY + pages.code(page, "python", each) for each in ("Before", "After"))
+    lost = lost_in_rollout(service, shop, before, replaced(after, removed, ""))
+    assert bool(lost) == bool(removed)
+
+
+@pytest.mark.parametrize("removed", ["", "cache.make_key"], ids=["as printed", "without make_key"])
+def test_g1_only_the_old_key_keeps_a_django_view_from_losing_updates(
+    service: Service, shop: Shop, removed: str
+) -> None:
+    after = replaced(pages.code(REDIS_PY, "python", "Django"), removed, "")
+    old, new = (DJANGO + view + AS_FUNCTION for view in (OLD_VIEW, after))
+    assert bool(lost_in_rollout(service, shop, old, new)) == bool(removed)
+
+
+def test_the_django_cache_of_python_redis_lock_has_other_keys(service: Service) -> None:
+    two_holders = """
+import fencelock
+from django.core.cache import cache
+
+client = fencelock.connect("redis://127.0.0.1/0", prefix="")
+with cache.lock("import", expire=60), client.lock(cache.make_key("import"), timeout=0):
+    pass
+"""
+    code = replaced(DJANGO, "django_redis.cache", "redis_lock.django_cache") + two_holders
+    with own_server("redis") as (url, _):
+        database = Shop(programs.server("postgresql")).setting
+        service.write("page.py", database, code.replace("redis://127.0.0.1/0", url))
+        assert service.python("page.py").wait(programs.LIMIT) == 0
+
+
+def test_a_waiter_of_python_redis_lock_sleeps_through_a_release() -> None:
+    with (
+        own_server("redis") as (url, _),
+        Redis.from_url(url, socket_timeout=None) as server,
+        fencelock.connect(url, prefix="") as client,
+    ):
+        waiter = threading.Thread(target=redis_lock.Lock(server, "import", expire=600).acquire)
+        with client.lock("lock:import"):
+            waiter.start()
+            wait_until(lambda: server.info("clients")["blocked_clients"])
+        waiter.join(2)
+        was_asleep = waiter.is_alive()
+        server.lpush("lock-signal:import", 1)  # as its own release does
+        waiter.join()
+        assert was_asleep
+
+
+def click(service: Service, server: str, *parts: str, paths: list[list[str]]) -> Counter[int]:
+    """Starts one process, sends each group of requests at once, and counts their statuses."""
+    service.write("page.py", *(part.replace("timeout=5", "timeout=50") for part in parts))
+    with socket.create_server(("127.0.0.1", 0)) as probe:
+        port = probe.getsockname()[1]
+    service.serve(sys.executable, "-m", *server.format(port=port).split(), "page:app")
+
+    def listens() -> bool:
+        with socket.socket() as probe:
+            return probe.connect_ex(("127.0.0.1", port)) == 0
+
+    wait_until(listens)
+    # A server closes its connection after an error, so each request gets a new one.
+    options = {"Connection": "close"}
+    with (
+        httpx.Client(headers=options, timeout=programs.LIMIT, trust_env=False) as browser,
+        ThreadPoolExecutor(20) as pool,
+    ):
+        urls = ([f"http://127.0.0.1:{port}{path}" for path in group] for group in paths)
+        return Counter(
+            reply.status_code for group in urls for reply in pool.map(browser.post, group)
+        )
+
+
+def click_fastapi(service: Service, shop: Shop, code: str, expires: bool) -> Counter[int]:
+    paths = [["/products/1/orders"] * count for count in [2] * 10 + [20]]
+    own = f"{shop.setting}\nEXPIRES = {expires}\n{FASTAPI}"
+    return click(service, "uvicorn --port={port}", own, code, paths=paths)
+
+
+@pytest.mark.parametrize("expires", [True, False], ids=["expire_on_commit", "objects stay"])
+def test_g1_the_fastapi_recipe_survives_double_clicks(
+    service: Service, shop: Shop, expires: bool
+) -> None:
+    assert click_fastapi(service, shop, recipes.fastapi(fenced=False), expires) == {201: 40}
+    assert shop.sold() == 40
+
+
+@pytest.mark.parametrize(
+    ("right", "wrong"),
+    [("lock, session.begin()", "session.begin(), lock"), (", populate_existing=True", "")],
+    ids=["late commit", "early read"],
+)
+def test_the_fastapi_recipe_loses_updates_with_a_mistake_that_its_page_names(
+    service: Service, shop: Shop, right: str, wrong: str
+) -> None:
+    code = replaced(recipes.fastapi(fenced=False), right, wrong)
+    assert click_fastapi(service, shop, code, expires=False)[201] > shop.sold()
+
+
+def click_django(service: Service, shop: Shop, code: str, orders: str = "ab") -> Counter[int]:
+    urls = """
+from django.core.wsgi import get_wsgi_application
+
+urlpatterns = [path("<int:pk>/<order_id>", buy)]
+app = get_wsgi_application()
+"""
+    paths = [[f"/1/{order}{pair}" for order in orders] for pair in range(20)]
+    server = "gunicorn --threads=4 --no-control-socket --bind=127.0.0.1:{port}"
+    return click(service, server, shop.setting, DJANGO, code, urls, paths=paths)
+
+
+@pytest.mark.parametrize(("orders", "sold"), [("ab", 40), ("aa", 20)])
+def test_g1_the_django_recipe_survives_double_clicks_under_atomic_requests(
+    service: Service, shop: Shop, orders: str, sold: int
+) -> None:
+    assert click_django(service, shop, recipes.django(fenced=False), orders) == {201: 40}
+    assert shop.sold() == sold
+
+
+@pytest.mark.parametrize("is_durable", [True, False])
+def test_inside_atomic_requests_only_durable_keeps_the_django_recipe_from_losing_updates(
+    service: Service, shop: Shop, is_durable: bool
+) -> None:
+    code = replaced(recipes.django(fenced=False), "@transaction.non_atomic_requests", "")
+    statuses = click_django(service, shop, replaced(code, "durable=True", f"durable={is_durable}"))
+    if is_durable:
+        assert (statuses, shop.sold()) == ({500: 40}, 0)
+    else:
+        assert statuses[201] > shop.sold()
