@@ -43,12 +43,8 @@ CLAIMS = [
     *(
         Claim(f"core/docs/{page}", ["python", "js"], f"tests/e2e/docs/{test}", heading, heading)
         for page, heading, test in [
-            ("frameworks.md", "FastAPI", "recipes.py"),
-            ("frameworks.md", "FastAPI with the fence", "recipes.py"),
             ("frameworks.md", "A streamed response", "test_uvicorn.py"),
             ("frameworks.md", "Shutdown and background tasks", "test_uvicorn.py"),
-            ("frameworks.md", "Django", "recipes.py"),
-            ("frameworks.md", "Django with the fence", "recipes.py"),
             ("jobs.md", "Celery", "test_celery.py"),
             ("jobs.md", "From a request to a job", "test_celery.py"),
             ("jobs.md", "APScheduler", "test_jobs.py"),
@@ -63,6 +59,14 @@ CLAIMS = [
             ),
             ("operate.md", "Several Python workers", "test_metrics.py"),
         ]
+    ),
+    *(
+        Claim("core/docs/frameworks.md", ["python"], f"tests/e2e/docs/{test}", word, heading + step)
+        for heading, test, word in [
+            ("FastAPI", "test_uvicorn.py", "recipes.fastapi(fenced)"),
+            ("Django", "test_recipes.py", "recipes.django(fenced)"),
+        ]
+        for step in ("", " with the fence")
     ),
     Claim(
         "core/docs/jobs.md",

@@ -24,10 +24,10 @@ from steps import report, work_async
 
 load = AsyncSession.get_one
 
-async def get_one(session, model, key):
+async def get_one(session, model, key, **options):
     if model is Product:
         await work_async()
-    return await load(session, model, key)
+    return await load(session, model, key, **options)
 
 AsyncSession.get_one = get_one
 offer_one_unit(1)

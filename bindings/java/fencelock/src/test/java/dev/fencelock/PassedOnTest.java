@@ -118,6 +118,15 @@ class PassedOnTest extends TwoClients {
     }
 
     @Test
+    void g1WithALimitOfOneOnlyTryLockReenters() {
+        NamedLock one = client.lock(name, LockOptions.defaults().limit(1));
+        RustLock passed = one.tryAcquire().orElseThrow();
+        assertTrue(one.tryAcquire().isEmpty());
+        inWorker(passed::close);
+        assertTrue(one.tryLock() && one.tryLock());
+    }
+
+    @Test
     void readersAreQuiet() {
         RustLock first = client.lock(name, READER).acquire();
         RustLock second = client.lock(name, READER).acquire();

@@ -281,8 +281,16 @@ class MigrationPagesTest {
         }
 
         @Test
+        void withoutTheOldPrefixARolloutSellsTheLastUnitTwice() throws IOException {
+            App apart = release(newCode).start(app(), "fencelock.prefix");
+            setStock(1);
+            assertBothGet(true, old1, apart, () -> {});
+        }
+
+        @Test
         void g1AHelperThatReturnsItsLockExcludesOldInstancesAndItsOwnThread() throws IOException {
-            App app = release(section("Redis", "A lock that outlives") + newCode).start(app());
+            App app =
+                    release(section("Redis", "A lock that outlives") + newCode).start(app());
             Supplier<Optional<RustLock>> attempt =
                     () -> ((Optional<?>) call(app, "redisLock", "tryLock", "product/1")).map(RustLock.class::cast);
             assertBelongsToNoThread(attempt);

@@ -46,7 +46,9 @@ class RedissonPageTest {
         String first = replace(section("Deployment 1"), "redis://127.0.0.1/0", Database.serverUrl("redis"));
         // The classes of deployment 2 hide those of deployment 1.
         for (String code : new String[] {section("Before"), first, section("Deployment 2") + first}) {
-            code = replace(code, "product/", NAME).replace("tryLock(5", "tryLock(1").replace("\"5s\"", "\"1s\"");
+            code = replace(code, "product/", NAME)
+                    .replace("tryLock(5", "tryLock(1")
+                    .replace("\"5s\"", "\"1s\"");
             App app = new App(database).beans(OwnRedisson.class, MigrationPagesTest.PausingJdbcTemplate.class);
             Release release = new Release(folder, code);
             RELEASES.add(release);
