@@ -4,6 +4,7 @@ A sale reads the stock from PostgreSQL and writes it back. Its commit is slow, s
 holder, or a release before the commit, loses an update.
 """
 
+import re
 import socket
 import sys
 import threading
@@ -287,6 +288,22 @@ def test_g1_the_django_recipe_survives_double_clicks_under_atomic_requests(
 ) -> None:
     assert click_django(service, shop, recipes.django(fenced=False), orders) == {201: 40}
     assert shop.sold() == sold
+
+
+def test_g1_a_class_based_view_survives_double_clicks(service: Service, shop: Shop) -> None:
+    (decorator,) = re.findall(r"`(@method_decorator.*?)`", pages.text(REDIS_PY))
+    view = f"""
+from django.utils.decorators import method_decorator
+from django.views import View
+
+{decorator}
+class Buy(View):
+    post = staticmethod(buy)
+
+buy = Buy.as_view()
+"""
+    assert click_django(service, shop, recipes.django(fenced=False) + view) == {201: 40}
+    assert shop.sold() == 40
 
 
 @pytest.mark.parametrize("is_durable", [True, False])
