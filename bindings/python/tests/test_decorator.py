@@ -191,19 +191,26 @@ def test_g1_above_a_decorator_that_passes_an_argument_the_error_names_the_safe_f
 ) -> None:
     lock, commits = local.lock("wallet/{wallet}"), []
     credit = in_session(lambda session, wallet, amount: None, lambda: commits.append(held(local)))
-    for decorate in (lock, lock.skip_if_locked, lock.transaction(MagicMock())):
+    decorators: list[Any] = [lock, lock.skip_if_locked, lock.transaction(MagicMock())]
+    for decorate in decorators:
         with pytest.raises(TypeError, match=r"'amount'.*lock a function that calls this one"):
             decorate(credit)(7, 10)
     assert not commits
 
-    lock(lambda wallet, amount: credit(wallet, amount))(7, 10)
+    @lock
+    def caller(wallet: int, amount: int) -> None:
+        credit(wallet, amount)
+
+    caller(7, 10)
     assert commits == [["wallet/7"]]
 
 
 def test_a_wrong_call_of_a_plain_function_blames_no_decorator(local: Client) -> None:
-    ship: Callable[..., None] = local.lock("order/{order}")(lambda order: None)
+    def ship(order: int) -> None: ...
+
+    locked: Callable[..., None] = local.lock("order/{order}")(ship)
     with pytest.raises(TypeError, match=r"^missing a required argument: 'order'$"):
-        ship()
+        locked()
 
 
 def test_a_session_before_an_optional_last_parameter_shifts_the_fields(local: Client) -> None:
