@@ -293,7 +293,7 @@ def mongodb() -> Iterator[dict[str, str]]:
     url = server_url("mongodb").partition("&fl.")[0]  # PyMongo doesn't know fencelock's options
     database = f"migrate-{uuid.uuid4()}"
     with MongoClient[dict[str, object]](url) as server:
-        server[database]["locks"].create_index("key", unique=True)
+        server[database]["locks"].create_index("key", unique=True, sparse=True)
         yield {
             "mongodb://127.0.0.1/?replicaSet=rs0": url,
             '"shop"': repr(database),

@@ -1,6 +1,7 @@
 """The recipes for Python when the server forgets a lock, TERM arrives or the app starts again."""
 
 import re
+import sys
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -290,13 +291,50 @@ def test_each_test_begins_with_free_locks(attempt):
 """
 
 
-def test_a_client_at_module_level_needs_no_server_in_tests(service: Service) -> None:
+def write_module_level_client(service: Service, url: str) -> None:
     locks, conftest = (
         block.code
         for block in pages.blocks("core/docs/testing.md")
         if block.heading == "A client at module level"
     )
-    (service.folder / "locks.py").write_text(locks.replace("127.0.0.1", "server.invalid"))
+    (service.folder / "locks.py").write_text(recipes.replaced(locks, "redis://127.0.0.1/", url))
     (service.folder / "conftest.py").write_text(conftest)
     (service.folder / "test_service.py").write_text(TESTS)
-    programs.run(service.folder, programs.INTERPRETER, "-m", "pytest", FENCELOCK_URL="memory:")
+
+
+@pytest.mark.parametrize("url", ["memory:", "memory:shop"])
+def test_a_client_at_module_level_needs_no_server_in_tests(service: Service, url: str) -> None:
+    write_module_level_client(service, "redis://server.invalid/")
+    programs.run(service.folder, programs.INTERPRETER, "-m", "pytest", FENCELOCK_URL=url)
+
+
+def test_g1_a_client_at_module_level_excludes_a_client_of_the_recipes(service: Service) -> None:
+    both = """
+import locks
+
+with client.lock("product/1"):
+    assert locks.client.lock("product/1").try_acquire() is None
+"""
+    with own_server("redis") as (url, _):
+        write_module_level_client(service, url)
+        recipe = recipes.replaced(recipes.django(fenced=False), "redis://127.0.0.1/", url)
+        service.write("page.py", "from django_service import Order, Product", recipe, both)
+        programs.run(service.folder, programs.INTERPRETER, "page.py")
+
+
+@pytest.mark.parametrize(
+    "too_late", ["", 'import os\nos.environ["FENCELOCK_URL"] = "memory:"'], ids=["unset", "late"]
+)
+def test_the_fixture_that_frees_all_locks_rejects_a_real_server(
+    service: Service, too_late: str
+) -> None:
+    with own_server("redis") as (url, _), fencelock.connect(url) as production:
+        write_module_level_client(service, url)
+        with (service.folder / "conftest.py").open("a") as conftest:
+            conftest.write(too_late)
+        # The end of the block raises LockLost if the fixture has freed this lock.
+        with production.lock("healthy"):
+            tests = service.start("env", "-uFENCELOCK_URL", sys.executable, "-m", "pytest")
+            status = tests.wait(programs.LIMIT)
+    assert status == pytest.ExitCode.TESTS_FAILED
+    assert "AssertionError: this would free a real server's locks" in service.log()

@@ -1,17 +1,20 @@
 """The pages' sales in Python lose no update, next to their old code or under double clicks.
 
 A sale reads the stock from PostgreSQL and writes it back. Its commit is slow, so that a second
-holder, or a release before the commit, loses an update.
+holder, or a release before the commit, loses an update. The last tests run one sale at a time,
+and fail if a first example lacks one of its safety lines.
 """
 
 import re
 import socket
 import sys
 import threading
+import time
 import uuid
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 
 import fencelock
 import httpx
@@ -106,6 +109,14 @@ class Shop:
             ((stock,),) = database.execute("SELECT stock FROM products")
         return STOCK - int(stock)
 
+    @contextmanager
+    def stalled(self) -> Iterator[Callable[[], bool]]:
+        """Makes each sale hang at its write, and yields a function that tells if a sale hangs."""
+        waiting = "SELECT FROM pg_locks WHERE pg_backend_pid() = ANY(pg_blocking_pids(pid))"
+        with psycopg.connect(self.url) as database:
+            database.execute("SELECT FROM products FOR UPDATE")
+            yield lambda: database.execute(waiting).rowcount > 0
+
 
 @pytest.fixture
 def shop() -> Iterator[Shop]:
@@ -126,7 +137,7 @@ from steps import may_end, report
 
 def keep_buying(_):
     while not may_end():
-        if buy(1):
+        if buy(1) in (True, 201):
             report(__file__[-6:-3])
         time.sleep(random.uniform(0, 0.2))
 
@@ -150,7 +161,7 @@ AS_FUNCTION = """
 from django.test import Client
 
 urlpatterns = [path("<int:pk>", buy)]
-buy = lambda pk: Client().post(f"/{pk}").status_code == 201
+buy = lambda pk: Client().post(f"/{pk}").status_code
 """
 
 
@@ -316,3 +327,102 @@ def test_inside_atomic_requests_only_durable_keeps_the_django_recipe_from_losing
         assert (statuses, shop.sold()) == ({500: 40}, 0)
     else:
         assert statuses[201] > shop.sold()
+
+
+BUY_ONCE = """
+from steps import report
+
+report("begin")
+try:
+    report(repr(buy(1)))
+except Exception as error:
+    report(type(error).__name__)
+    raise
+"""
+
+
+class Example:
+    """A first example, with its own Redis. Its old lock had the key `key` and an expiry of 60 s."""
+
+    def __init__(self, name: str, service: Service, shop: Shop, url: str) -> None:
+        self.service, self.shop, self.url = service, shop, url
+        self.redis = Redis.from_url(url)
+        if name == "Django":
+            self.code = DJANGO + pages.code(REDIS_PY, "python", name) + AS_FUNCTION
+            self.key = "shop:1:product/1"
+        else:
+            self.code = SQLALCHEMY + pages.code(name, "python", "After")
+            self.key = "lock:product/1"
+
+    def buy(self) -> None:
+        """Starts one sale in a new process."""
+        code = replaced(self.code, "redis://127.0.0.1/0", self.url)
+        self.service.write("page.py", self.shop.setting, code, BUY_ONCE)
+        self.service.python("page.py")
+        self.service.wait_for("begin")
+
+    def outcome(self) -> str:
+        """Waits for the sale's result, or for the name of its exception."""
+        wait_until(lambda: self.service.reports()[1:])
+        return self.service.reports()[1][0]
+
+
+@pytest.fixture(params=[REDIS_PY, SET_NX, "Django"])
+def example(request: pytest.FixtureRequest, service: Service, shop: Shop) -> Iterator[Example]:
+    with own_server("redis") as (url, _):
+        example = Example(request.param, service, shop, url)
+        with example.redis:
+            yield example
+
+
+def test_g1_a_first_example_keeps_its_key_for_the_old_expiry(example: Example) -> None:
+    with example.shop.stalled() as hangs:
+        example.buy()
+        wait_until(hangs)
+        assert example.redis.ttl(example.key) == pytest.approx(60, abs=10)
+    assert example.outcome() in ("True", "201")
+    assert (example.shop.sold(), example.redis.exists(example.key)) == (1, 0)
+
+
+def test_a_first_example_frees_the_lock_of_a_hanging_sale_and_reports_the_loss(
+    example: Example,
+) -> None:
+    example.code = re.sub(r"max_hold=\d+", "max_hold=3", example.code)
+    with example.shop.stalled() as hangs:
+        example.buy()
+        wait_until(hangs)
+        wait_until(lambda: not example.redis.exists(example.key), limit=15)
+    # The sale is stored, so the caller must not get the reply for a busy lock.
+    assert (example.outcome(), example.shop.sold()) == ("LockLost", 1)
+
+
+@pytest.mark.parametrize(
+    ("example", "old_wait", "busy"),
+    [(REDIS_PY, 5, "False"), (SET_NX, 0, "False"), ("Django", 5, "503")],
+    indirect=["example"],
+)
+def test_a_first_example_gives_up_on_a_busy_lock_when_the_old_code_did(
+    example: Example, old_wait: int, busy: str
+) -> None:
+    with example.redis.lock(example.key):
+        example.buy()
+        start = time.monotonic()
+        assert example.outcome() == busy
+        assert time.monotonic() - start == pytest.approx(old_wait + 1, abs=2)
+    assert example.shop.sold() == 0
+
+
+@pytest.mark.parametrize("example", ["Django"], indirect=True)
+def test_the_django_view_answers_503_if_redis_is_down(example: Example) -> None:
+    example.redis.shutdown(nosave=True)
+    example.buy()
+    assert (example.outcome(), example.shop.sold()) == ("503", 0)
+
+
+@pytest.mark.parametrize("example", ["Django"], indirect=True)
+def test_inside_atomic_requests_the_django_view_fails_instead_of_committing_late(
+    example: Example,
+) -> None:
+    example.code = replaced(example.code, "@transaction.non_atomic_requests", "")
+    example.buy()
+    assert (example.outcome(), example.shop.sold()) == ("RuntimeError", 0)

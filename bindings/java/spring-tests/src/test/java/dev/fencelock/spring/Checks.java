@@ -1,10 +1,14 @@
 package dev.fencelock.spring;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.fencelock.Fencelock;
+import dev.fencelock.LockLostException;
+import dev.fencelock.NamedLock;
 import java.lang.reflect.Proxy;
 import java.sql.Connection;
 import java.sql.SQLException;
@@ -13,7 +17,7 @@ import org.junit.jupiter.api.function.Executable;
 import org.springframework.aop.support.AopUtils;
 import org.springframework.jdbc.datasource.DelegatingDataSource;
 
-/** Assertions about the fence that several tests share. */
+/** Assertions that several tests share. */
 final class Checks {
     private Checks() {}
 
@@ -39,6 +43,14 @@ final class Checks {
     static void sellsOnce(App app, Database database) {
         Shop shop = app.bean(Shop.class);
         assertNull(sellsOnce(app, database, () -> shop.locked(1, shop::sell)).a);
+    }
+
+    /** Lets a call hang at its pause, and asserts that its lock ends meanwhile, and that the call then fails. */
+    static void endsAtMaxHold(App app, String name, Executable call) {
+        NamedLock lock = app.bean(Fencelock.class).lock(name);
+        Race race = Race.whileHeld(call, () -> Race.await("maxHold", () -> !lock.isLocked()));
+        assertNull(race.b, race.toString());
+        assertInstanceOf(LockLostException.class, race.a);
     }
 
     /** Returns a decorator like those of tracing libraries, which hides the types of the connections. */

@@ -1,6 +1,7 @@
 package dev.fencelock.spring;
 
 import static dev.fencelock.spring.Release.replace;
+import static dev.fencelock.spring.Release.withShortMaxHold;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertNull;
@@ -9,7 +10,6 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import com.mongodb.client.MongoClient;
 import com.mongodb.client.MongoClients;
 import com.mongodb.client.MongoDatabase;
-import com.mongodb.client.model.IndexOptions;
 import com.mongodb.client.model.Updates;
 import dev.fencelock.Fencelock;
 import dev.fencelock.LockLostException;
@@ -281,6 +281,24 @@ class MigrationPagesTest {
         }
 
         @Test
+        void maxHoldFreesTheLockOfAHangingSale() throws IOException {
+            setStock(STOCK);
+            App app = release(withShortMaxHold(newCode)).start(app());
+            Checks.endsAtMaxHold(app, Race.NAME, () -> serve(app));
+        }
+
+        @Test
+        void maxHoldFreesALockThatTheHelpersCallerForgets() throws IOException {
+            App app = release(withShortMaxHold(section("Redis", "A lock that outlives")) + newCode)
+                    .start(app());
+            Checks.endsAtMaxHold(app, "forgotten", () -> {
+                try (RustLock held = (RustLock) ((Optional<?>) call(app, "redisLock", "tryLock", "forgotten")).get()) {
+                    Race.pause();
+                }
+            });
+        }
+
+        @Test
         void withoutTheOldPrefixARolloutSellsTheLastUnitTwice() throws IOException {
             App apart = release(newCode).start(app(), "fencelock.prefix");
             setStock(1);
@@ -367,11 +385,11 @@ class MigrationPagesTest {
             return server + (server.contains("?") ? "&" : "?") + "fl.collection=" + id + ".fencelock";
         }
 
-        private MongoDatabase createShop(String server) {
+        private MongoDatabase createShop(String server) throws IOException {
             MongoClient client = closeLater(MongoClients.create(withoutOwnOptions(server)));
             MongoDatabase database = client.getDatabase(id);
             closeLater(database::drop);
-            database.getCollection("locks").createIndex(new Document("key", 1), new IndexOptions().unique(true));
+            CounterIndexTest.createIndex(database);
             database.getCollection("product").insertOne(new Document("_id", 1L));
             return database;
         }
@@ -421,6 +439,13 @@ class MigrationPagesTest {
         @Test
         void g1ALockForAWorkerExcludesItsOwnThread() throws IOException {
             assertRemedyBelongsToNoThread("MongoDB", new1);
+        }
+
+        @Test
+        void maxHoldFreesTheLockOfAHangingSale() throws IOException {
+            setStock(shop, STOCK);
+            App app = release(withShortMaxHold(newCode)).start(app(url));
+            Checks.endsAtMaxHold(app, Race.NAME, () -> serve(app));
         }
 
         @Test
@@ -513,6 +538,13 @@ class MigrationPagesTest {
         @Test
         void g1ALockForAWorkerExcludesItsOwnThread() throws IOException {
             assertRemedyBelongsToNoThread("ZooKeeper", new1);
+        }
+
+        @Test
+        void maxHoldFreesTheLockOfAHangingOrder() throws IOException {
+            App app = release(section("ZooKeeper", "A Spring service") + withShortMaxHold(own("After")))
+                    .start(app());
+            Checks.endsAtMaxHold(app, "order-code", () -> serve(app));
         }
 
         @Test

@@ -2,9 +2,11 @@ package dev.fencelock.spring;
 
 import static dev.fencelock.spring.Release.replace;
 import static org.assertj.core.api.Assertions.assertThat;
+import static org.junit.jupiter.api.Assertions.assertTimeout;
 
 import java.io.IOException;
 import java.nio.file.Path;
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.UUID;
@@ -30,6 +32,9 @@ class RedissonPageTest {
     private static final List<App> APPS = new ArrayList<>();
     private static Database database;
 
+    @TempDir
+    static Path folder;
+
     static class OwnRedisson {
         @Bean(destroyMethod = "shutdown")
         RedissonClient redisson() {
@@ -40,24 +45,33 @@ class RedissonPageTest {
     }
 
     @BeforeAll
-    static void start(@TempDir Path folder) throws IOException {
+    static void start() throws IOException {
         database = new Database("postgresql");
         database.run("DROP TABLE fencelock_fence"); // the plain lock needs no table
-        String first = replace(section("Deployment 1"), "redis://127.0.0.1/0", Database.serverUrl("redis"));
-        // The classes of deployment 2 hide those of deployment 1.
-        for (String code : new String[] {section("Before"), first, section("Deployment 2") + first}) {
-            code = replace(code, "product/", NAME)
-                    .replace("tryLock(5", "tryLock(1")
-                    .replace("\"5s\"", "\"1s\"");
-            App app = new App(database).beans(OwnRedisson.class, MigrationPagesTest.PausingJdbcTemplate.class);
-            Release release = new Release(folder, code);
-            RELEASES.add(release);
-            APPS.add(release.start(APPS.isEmpty() ? app.withoutStarter() : app));
-        }
+        APPS.add(start(section("Before"), new App(database).withoutStarter()));
+        APPS.add(start(section("Deployment 1"), new App(database)));
+        APPS.add(start(deployment2(), new App(database)));
+    }
+
+    private static App start(String page, App app) throws IOException {
+        String code = replace(page, "product/", NAME)
+                .replace("tryLock(5", "tryLock(1")
+                .replace("\"5s\"", "\"1s\"");
+        Release release = new Release(folder, code);
+        RELEASES.add(release);
+        return release.start(app.beans(OwnRedisson.class, MigrationPagesTest.PausingJdbcTemplate.class));
+    }
+
+    /** The classes of deployment 2 hide those of deployment 1. */
+    private static String deployment2() throws IOException {
+        return section("Deployment 2") + section("Deployment 1");
     }
 
     private static String section(String heading) throws IOException {
-        return Release.section("redisson.md", heading, heading);
+        String text = Release.section("redisson.md", heading, heading);
+        return heading.equals("Deployment 1")
+                ? replace(text, "redis://127.0.0.1/0", Database.serverUrl("redis"))
+                : text;
     }
 
     @AfterAll
@@ -84,7 +98,17 @@ class RedissonPageTest {
     @ParameterizedTest
     @CsvSource({"0, 1", "1, 0", "1, 2", "2, 1", "2, 2"})
     void g1ABuyerWaitsForTheHolderAndThenGetsFalse(int holder, int buyer) {
-        assertThat(meet(holder, buyer)).containsExactly(false, true);
+        // Without its own timeout, @Locked would wait for 30 s.
+        assertThat(assertTimeout(Duration.ofSeconds(20), () -> meet(holder, buyer)))
+                .containsExactly(false, true);
+    }
+
+    @Test
+    void maxHoldFreesTheLockOfAHangingSale() throws IOException {
+        database.run("UPDATE product SET stock = 1");
+        App app = start(Release.withShortMaxHold(deployment2()), new App(database));
+        Checks.endsAtMaxHold(app, NAME + 1, () -> MigrationPagesTest.call(app, "checkout", "buy", 1L));
+        assertThat(database.stock()).isEqualTo(1);
     }
 
     @Test

@@ -110,6 +110,12 @@ final class Release implements AutoCloseable {
         return text.replace(part, replacement);
     }
 
+    /** Returns the text with a {@code maxHold} of two seconds wherever it has that option. */
+    static String withShortMaxHold(String text) {
+        return text.replaceAll("maxHold = \"\\w+\"", "maxHold = \"2s\"")
+                .replaceAll("maxHold\\(Duration.*?\\)", "maxHold(Duration.ofSeconds(2)");
+    }
+
     private static List<String> blocks(String text, String language) {
         Matcher block = Pattern.compile("(?ms)^```" + language + "\n(.*?)^```").matcher(text);
         List<String> found = new ArrayList<>();
