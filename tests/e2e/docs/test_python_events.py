@@ -308,6 +308,16 @@ def test_a_client_at_module_level_needs_no_server_in_tests(service: Service, url
     programs.run(service.folder, programs.INTERPRETER, "-m", "pytest", FENCELOCK_URL=url)
 
 
+def test_a_client_at_module_level_can_keep_its_redis_py_client_and_prefix(service: Service) -> None:
+    write_module_level_client(service, "URL")
+    locks = service.folder / "locks.py"
+    code = recipes.replaced(locks.read_text(), '"URL"', 'redis.Redis("server.invalid")')
+    locks.write_text("import redis\n" + recipes.replaced(code, "(url,", '(url, prefix="",'))
+    programs.run(service.folder, programs.INTERPRETER, "-m", "pytest", FENCELOCK_URL="memory:")
+    with pytest.raises(AssertionError, match="AssertionError: this would free"):
+        programs.run(service.folder, programs.INTERPRETER, "-m", "pytest")
+
+
 def test_g1_a_client_at_module_level_excludes_a_client_of_the_recipes(service: Service) -> None:
     both = """
 import locks

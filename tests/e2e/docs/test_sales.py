@@ -9,7 +9,6 @@ import re
 import socket
 import sys
 import threading
-import time
 import uuid
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -330,14 +329,15 @@ def test_inside_atomic_requests_only_durable_keeps_the_django_recipe_from_losing
 
 
 BUY_ONCE = """
+import time
 from steps import report
 
-report("begin")
+start = time.monotonic()
 try:
-    report(repr(buy(1)))
+    outcome = buy(1)
 except Exception as error:
-    report(type(error).__name__)
-    raise
+    outcome = type(error).__name__
+report(f"{outcome} {time.monotonic() - start}")
 """
 
 
@@ -359,12 +359,14 @@ class Example:
         code = replaced(self.code, "redis://127.0.0.1/0", self.url)
         self.service.write("page.py", self.shop.setting, code, BUY_ONCE)
         self.service.python("page.py")
-        self.service.wait_for("begin")
 
     def outcome(self) -> str:
         """Waits for the sale's result, or for the name of its exception."""
-        wait_until(lambda: self.service.reports()[1:])
-        return self.service.reports()[1][0]
+        wait_until(self.service.reports)
+        return self.service.reports()[0][0]
+
+    def duration(self) -> float:
+        return float(self.service.reports()[0][1])
 
 
 @pytest.fixture(params=[REDIS_PY, SET_NX, "Django"])
@@ -406,9 +408,8 @@ def test_a_first_example_gives_up_on_a_busy_lock_when_the_old_code_did(
 ) -> None:
     with example.redis.lock(example.key):
         example.buy()
-        start = time.monotonic()
         assert example.outcome() == busy
-        assert time.monotonic() - start == pytest.approx(old_wait + 1, abs=2)
+    assert old_wait <= example.duration() < old_wait + 4
     assert example.shop.sold() == 0
 
 

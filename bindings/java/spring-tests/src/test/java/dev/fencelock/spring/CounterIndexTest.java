@@ -15,6 +15,7 @@ import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.CyclicBarrier;
+import java.util.concurrent.TimeUnit;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import org.bson.Document;
@@ -102,7 +103,7 @@ class CounterIndexTest {
         for (int caller = 0; caller < callers; caller++) {
             threads.add(Race.spawn(() -> {
                 for (int name = 0; name < names; name++) {
-                    start.await();
+                    start.await(30, TimeUnit.SECONDS);
                     if ((Boolean) MigrationPagesTest.call(app, "mongoLock", "tryLock", "job/" + name)) {
                         granted.add("job/" + name);
                     }

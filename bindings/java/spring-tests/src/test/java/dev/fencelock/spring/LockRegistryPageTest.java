@@ -4,9 +4,12 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.IOException;
+import java.util.ArrayList;
+import java.util.List;
 import java.util.UUID;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
+import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
@@ -23,6 +26,8 @@ class LockRegistryPageTest {
     private static final Pattern ADVICE = Pattern.compile("`(fencelock\\.prefix=\\S*)` for `(\\w+)`");
 
     private final String registryKey = UUID.randomUUID().toString();
+    private final List<App> apps = new ArrayList<>();
+    private final List<LockRegistryLeaderInitiator> candidates = new ArrayList<>();
 
     /** Returns the property that the page gives for a {@code registryKey}. */
     private static String prefixFor(String key) throws IOException {
@@ -31,56 +36,62 @@ class LockRegistryPageTest {
         return advice.group(1).replace(advice.group(2), key);
     }
 
-    private static App start(String prefix) {
+    private App start(String prefix) {
         String url = Database.serverUrl("redis");
-        return new App()
+        App app = new App()
                 .with(App.REDIS)
                 .beans(OwnRegistry.class)
                 .set(prefix, (App.BOOT == 2 ? "spring.redis.url=" : "spring.data.redis.url=") + url)
-                .withoutUrl(url)
-                .start();
+                .withoutUrl(url);
+        apps.add(app);
+        return app.start();
     }
 
-    /** Returns whether the second candidate leads alongside the first. It must lead once the first has stopped. */
-    private static boolean bothLead(LockRegistry one, LockRegistry other) throws InterruptedException {
-        LockRegistryLeaderInitiator first = new LockRegistryLeaderInitiator(one);
-        LockRegistryLeaderInitiator second = new LockRegistryLeaderInitiator(other);
-        try {
-            first.start();
-            Race.await("the first leader", first.getContext()::isLeader);
-            second.start();
-            Thread.sleep(2_000);
-            assertTrue(first.getContext().isLeader());
-            boolean hasTwo = second.getContext().isLeader();
-            first.stop();
-            Race.await("the second leader", second.getContext()::isLeader);
-            return hasTwo;
-        } finally {
-            first.destroy();
-            second.destroy();
-        }
+    private LockRegistryLeaderInitiator campaign(LockRegistry registry) {
+        LockRegistryLeaderInitiator candidate = new LockRegistryLeaderInitiator(registry);
+        candidates.add(candidate);
+        candidate.start();
+        return candidate;
+    }
+
+    private void assertLeadInTurn(LockRegistry one, LockRegistry other) throws InterruptedException {
+        LockRegistryLeaderInitiator first = campaign(one);
+        Race.await("the first leader", first.getContext()::isLeader);
+        LockRegistryLeaderInitiator second = campaign(other);
+        Thread.sleep(2_000);
+        assertTrue(first.getContext().isLeader());
+        assertFalse(second.getContext().isLeader(), "two leaders");
+        first.stop();
+        Race.await("the second leader", second.getContext()::isLeader);
+        second.stop();
+    }
+
+    @AfterEach
+    void stop() {
+        candidates.forEach(LockRegistryLeaderInitiator::destroy);
+        apps.forEach(App::close);
     }
 
     @ParameterizedTest
     @EnumSource
     void g1WithTheOldRegistryKeyARolloutHasOneLeader(RedisLockType type) throws Exception {
-        try (App app = start(prefixFor(registryKey))) {
-            RedisLockRegistry old = new RedisLockRegistry(app.bean(RedisConnectionFactory.class), registryKey);
-            old.setRedisLockType(type);
-            try {
-                assertFalse(bothLead(old, app.bean(LockRegistry.class)));
-                assertFalse(bothLead(app.bean(LockRegistry.class), old));
-            } finally {
-                old.destroy();
-            }
+        App app = start(prefixFor(registryKey));
+        // If a stop interrupts the old leader's heartbeat, its key stays until it expires, by default for 60 s.
+        RedisLockRegistry old = new RedisLockRegistry(app.bean(RedisConnectionFactory.class), registryKey, 15_000);
+        old.setRedisLockType(type);
+        try {
+            assertLeadInTurn(old, app.bean(LockRegistry.class));
+            assertLeadInTurn(app.bean(LockRegistry.class), old);
+        } finally {
+            old.destroy();
         }
     }
 
     @Test
-    void eachServiceWithItsOwnPrefixGetsALeader() throws Exception {
-        try (App billing = start(prefixFor(registryKey));
-                App shipping = start(prefixFor(registryKey + "-shipping"))) {
-            assertTrue(bothLead(billing.bean(LockRegistry.class), shipping.bean(LockRegistry.class)));
-        }
+    void eachServiceWithItsOwnPrefixGetsALeader() throws IOException {
+        campaign(start(prefixFor(registryKey + "-billing")).bean(LockRegistry.class));
+        campaign(start(prefixFor(registryKey + "-shipping")).bean(LockRegistry.class));
+        Race.await("both leaders", () -> candidates.stream()
+                .allMatch(it -> it.getContext().isLeader()));
     }
 }
