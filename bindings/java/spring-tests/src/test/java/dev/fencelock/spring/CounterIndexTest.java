@@ -11,7 +11,6 @@ import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.List;
-import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.CyclicBarrier;
@@ -37,6 +36,7 @@ import org.springframework.data.mongodb.core.query.Update;
 class CounterIndexTest {
     private static final String PAGE = "mongodb-counter.md";
 
+    private MongoShop shop;
     private Release before;
     private App app;
     private MongoTemplate mongo;
@@ -62,22 +62,22 @@ class CounterIndexTest {
 
     @BeforeEach
     void start(@TempDir Path folder) throws IOException {
-        String url = Database.serverUrl("mongodb").replaceAll("[?&]fl\\.[^&]*", "");
-        String prefix = App.BOOT < 4 ? "spring.data.mongodb." : "spring.mongodb.";
+        shop = new MongoShop("mongodb");
+        createIndex(shop.database);
         // The old lock isn't renewed, so it could expire on a busy machine.
         before = new Release(
                 folder, Release.replace(Release.section(PAGE, "A Spring service", "Before"), "10_000", "600_000"));
-        app = before.start(
-                new App().with(App.MONGODB), prefix + "uri=" + url, prefix + "database=counter-" + UUID.randomUUID());
+        app = before.start(shop.app());
         mongo = app.bean(MongoTemplate.class);
-        createIndex(mongo.getDb());
     }
 
     @AfterEach
     void stop() throws IOException {
-        if (mongo != null) {
-            mongo.getDb().drop();
+        if (before != null) {
             before.close();
+        }
+        if (shop != null) {
+            shop.close();
         }
     }
 
