@@ -1,0 +1,100 @@
+package dev.fencelock.kotlin
+
+import java.nio.file.Path
+import java.security.Permission
+import java.util.logging.LogManager
+import kotlin.concurrent.thread
+import kotlin.system.exitProcess
+import kotlin.time.Duration.Companion.hours
+import kotlinx.coroutines.runBlocking
+import org.junit.jupiter.api.Assertions.assertEquals
+import org.junit.jupiter.api.Test
+import org.junit.jupiter.api.condition.EnabledForJreRange
+import org.junit.jupiter.api.condition.JRE
+import org.junit.jupiter.api.io.TempDir
+import org.junit.jupiter.params.ParameterizedTest
+import org.junit.jupiter.params.provider.CsvSource
+
+private const val EXIT_CODE = 3
+
+/** The exit only releases after the shutdown hooks, because threads may write until any other end. */
+class ShutdownHooksTest {
+    @TempDir
+    lateinit var directory: Path
+
+    /** Takes the lock "a" at a URL, and ends as its second argument says. */
+    object Main {
+        private lateinit var held: Lease
+
+        @JvmStatic
+        fun main(arguments: Array<String>) {
+            fun acquire() = runBlocking { held = Fencelock.connect(arguments[0]).lock("a", ttl = 1.hours).acquire() }
+            val runtime = Runtime.getRuntime()
+            when (arguments[1]) {
+                "out-of-memory" -> {
+                    acquire()
+                    println(LongArray(100_000_000).size)
+                }
+                "halt" -> {
+                    acquire()
+                    runtime.halt(EXIT_CODE)
+                }
+                "last-hook" -> {
+                    acquire()
+                    val main = Thread.currentThread()
+                    runtime.addShutdownHook(thread(start = false) { renewAfterOtherHooks(main) })
+                }
+                "first-use-in-hook" -> runtime.addShutdownHook(thread(start = false) { acquire() })
+                "hooks-forbidden" -> {
+                    forbidHooks()
+                    acquire()
+                    runtime.halt(EXIT_CODE)
+                }
+                else -> error(arguments[1])
+            }
+            exitProcess(EXIT_CODE)
+        }
+
+        /** The exiting thread starts all hooks, and then waits for them. */
+        private fun renewAfterOtherHooks(exiting: Thread) {
+            while (exiting.state != Thread.State.WAITING ||
+                Thread.getAllStackTraces().keys.any { it.name == "fencelock-exit" }
+            ) {
+                Thread.yield()
+            }
+            runBlocking { held.renew() }
+        }
+
+        @Suppress("DEPRECATION")
+        private fun forbidHooks() {
+            LogManager.getLogManager() // a real policy lets the JDK add its own hooks
+            System.setSecurityManager(
+                object : SecurityManager() {
+                    override fun checkPermission(permission: Permission) {
+                        if (permission.name == "shutdownHooks") throw SecurityException("no hooks")
+                    }
+                },
+            )
+        }
+    }
+
+    @ParameterizedTest
+    @CsvSource("out-of-memory, HELD", "halt, HELD", "last-hook, FREE", "first-use-in-hook, FREE")
+    fun g13TheExitOnlyReleasesAfterTheLastHook(ending: String, expected: LockInfo.State) = test {
+        val url = url("redis", directory)
+        Program(javaCommand(Main::class.java, "-XX:+ExitOnOutOfMemoryError") + url + ending).use { it.end(EXIT_CODE) }
+        connected(url) { assertEquals(expected, it.inspect("a").state) }
+    }
+
+    @Test
+    @EnabledForJreRange(max = JRE.JAVA_21, disabledReason = "Java 24 has no security manager")
+    fun g13ASecurityManagerMayForbidHooks() = test {
+        val url = url("redis", directory)
+        Program(javaCommand(Main::class.java, "-Djava.security.manager=allow") + url + "hooks-forbidden").use { jvm ->
+            // The JVM warns that security managers are deprecated.
+            val errors = jvm.process.errorStream.bufferedReader().readText()
+            assertEquals(EXIT_CODE, jvm.process.waitFor(), errors)
+        }
+        connected(url) { assertEquals(LockInfo.State.HELD, it.inspect("a").state) }
+    }
+}
