@@ -7,7 +7,7 @@ import { MeterProvider, MetricReader } from '@opentelemetry/sdk-metrics'
 import { BasicTracerProvider } from '@opentelemetry/sdk-trace-base'
 import { connect, LockTimeoutError } from 'fencelock'
 import { instrument } from 'fencelock/opentelemetry'
-import { SLOW, test, waitUntil as until } from './support.mjs'
+import { pause, SLOW, test, waitUntil as until } from './support.mjs'
 
 async function open(t) {
   const client = await connect('memory:')
@@ -108,3 +108,22 @@ test('a lock carries its trace, and the span of a waiter links to that of the ho
   )
   await holding
 })
+
+for (const method of ['spanContext', 'addLink']) {
+  const skip = method === 'addLink' && SLOW
+  test(`a tracer whose ${method} throws keeps no lease from its caller`, { skip }, async (t) => {
+    const client = await open(t)
+    instrument(client)
+    const ids = { traceId: 'a'.repeat(32), spanId: 'b'.repeat(16), traceFlags: 1 }
+    const broken = t.mock.fn(() => assert.fail('the tracer is broken'))
+    t.mock.method(trace, 'getActiveSpan', () => ({ spanContext: () => ids, [method]: broken }))
+    const lock = client.lock('a')
+    const holder = await lock.acquire()
+    const waiter = lock.using((lease) => lease.held)
+    await until(async () => (await client.inspect('a')).queue.length === 1)
+    await pause(300) // the waiter looks up the holder's trace
+    await holder.release()
+    assert.deepEqual([await waiter, await client.list()], [true, []])
+    assert.ok(broken.mock.callCount() > 0)
+  })
+}

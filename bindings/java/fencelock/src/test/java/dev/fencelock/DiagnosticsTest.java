@@ -8,6 +8,9 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.fencelock.micrometer.FencelockMetrics;
 import io.micrometer.core.instrument.simple.SimpleMeterRegistry;
 import io.opentelemetry.api.trace.Span;
+import io.opentelemetry.api.trace.SpanContext;
+import io.opentelemetry.api.trace.TraceFlags;
+import io.opentelemetry.api.trace.TraceState;
 import io.opentelemetry.api.trace.Tracer;
 import io.opentelemetry.context.Context;
 import io.opentelemetry.context.Scope;
@@ -16,11 +19,18 @@ import io.opentelemetry.sdk.trace.ReadableSpan;
 import io.opentelemetry.sdk.trace.SdkTracerProvider;
 import io.opentelemetry.sdk.trace.SdkTracerProviderBuilder;
 import io.opentelemetry.sdk.trace.SpanProcessor;
+import java.lang.reflect.InvocationHandler;
+import java.lang.reflect.Proxy;
 import java.time.Duration;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.Arguments;
+import org.junit.jupiter.params.provider.MethodSource;
 
 /** Tests the errors, stats and traces of a lock. */
 class DiagnosticsTest {
@@ -145,6 +155,45 @@ class DiagnosticsTest {
                     holder.getSpanContext().getTraceId(),
                     links.get(0).getSpanContext().getTraceId());
         }
+    }
+
+    static Stream<Arguments> brokenTracers() {
+        return Stream.of("getSpanContext", "addLink")
+                .flatMap(method -> Stream.of(new IllegalStateException(), new NoSuchMethodError())
+                        .map(error -> Arguments.of(method, error)));
+    }
+
+    @ParameterizedTest
+    @MethodSource("brokenTracers")
+    @Tag("slow")
+    void aTracersErrorKeepsNoLeaseFromItsCaller(String brokenMethod, Throwable error) throws Exception {
+        Span working = Span.wrap(
+                SpanContext.create("a".repeat(32), "b".repeat(16), TraceFlags.getSampled(), TraceState.getDefault()));
+        AtomicBoolean hasThrown = new AtomicBoolean();
+        InvocationHandler handler = (self, method, arguments) -> {
+            if (method.getName().equals(brokenMethod)) {
+                hasThrown.set(true);
+                throw error;
+            }
+            return method.isDefault()
+                    ? InvocationHandler.invokeDefault(self, method, arguments)
+                    : method.invoke(working, arguments);
+        };
+        Span broken = (Span) Proxy.newProxyInstance(Span.class.getClassLoader(), new Class<?>[] {Span.class}, handler);
+        Support.Threads waiter = new Support.Threads();
+        try (Scope scope = working.makeCurrent();
+                RustLock holder = client.acquire("a")) {
+            waiter.start(() -> {
+                try (Scope own = broken.makeCurrent()) {
+                    client.acquire("a").release();
+                }
+            });
+            Support.awaitQueued(client, "a", 1);
+            Thread.sleep(300); // the waiter looks up the holder's trace
+        }
+        waiter.join(Support.HANG_TIMEOUT);
+        assertTrue(hasThrown.get());
+        Support.awaitFree(client, "a");
     }
 
     @Test
