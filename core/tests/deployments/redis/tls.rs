@@ -30,13 +30,16 @@ fn start(ca: &Path, (cert, key): &(PathBuf, PathBuf), auth_clients: &str) -> (Re
     (server, port)
 }
 
-/// Returns true in a process that runs only this test. Otherwise, runs the test in such a process.
+/// Returns true in a process that runs only this test. Otherwise, runs the test in such a process,
+/// whose system has no CA certificates until the test writes the file `SSL_CERT_FILE`.
 fn is_alone_in_process(test: &str) -> bool {
     let name = format!("{}::{test}", module_path!().split_once("::").unwrap().1);
     if std::env::args().skip(1).eq(["--exact", &name]) {
         return true;
     }
     let mut child = std::process::Command::new(std::env::current_exe().unwrap());
+    let folder = tempfile::tempdir().unwrap();
+    child.env("SSL_CERT_FILE", folder.path().join("ca.pem")).env_remove("SSL_CERT_DIR");
     let output =
         String::from_utf8(child.args(["--exact", &name]).output().unwrap().stdout).unwrap();
     assert!(output.contains("1 passed"), "{output}");
@@ -74,6 +77,28 @@ async fn locks_work_over_tls_with_a_private_ca_and_a_client_certificate() {
     let plain = Client::connect(&server.url()).await.unwrap();
     assert_eq!(plain.inspect("a").await.unwrap().owner, Some(lease.owner()));
     lease.release().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_first_connect_that_can_read_no_ca_breaks_no_later_one() {
+    if !is_alone_in_process("a_first_connect_that_can_read_no_ca_breaks_no_later_one") {
+        return;
+    }
+    let authority = CertificateAuthority::new("trusted");
+    let (_server, port) =
+        start(&authority.ca_file(), &authority.sign("server", "127.0.0.1", 2100), "no");
+    let url = format!("rediss://127.0.0.1:{port}/");
+    let lazy = Client::connect(&format!("{url}?fl.lazy=true")).await.unwrap();
+    let (code, text) = expect_rejected(&url, ClientOptions::new()).await;
+    assert_eq!(code, "AUTH_FAILED", "{text}");
+    assert_eq!(lazy.inspect("a").await.unwrap_err().kind().code(), "AUTH_FAILED");
+
+    let system_file = std::env::var("SSL_CERT_FILE").unwrap();
+    std::fs::copy(authority.ca_file(), &system_file).unwrap();
+    Client::connect(&url).await.unwrap();
+    // The roots are cached from now on.
+    std::fs::remove_file(system_file).unwrap();
+    lazy.lock("a").unwrap().acquire().await.unwrap().release().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
