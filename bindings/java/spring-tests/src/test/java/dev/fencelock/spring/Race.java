@@ -16,7 +16,7 @@ import org.junit.jupiter.api.function.Executable;
 final class Race {
     static final String NAME = "product/1";
 
-    private static final long HANG_SECONDS = 60;
+    static final long HANG_SECONDS = 60;
     private static final AtomicReference<Runnable> AT_PAUSE = new AtomicReference<>();
 
     /** The error of A, or null. */
