@@ -56,7 +56,7 @@ version-python-%:
 	$(VENV)/uv pip install --quiet --system-certs --python $(VERSION_FOLDER)/bin/python --reinstall-package fencelock \
 		target/wheels/dev/fencelock-*.whl 'pytest<9' pytest-timeout redis pymongo anyio trio asyncpg 'sqlalchemy[asyncio]' aiosqlite 'psycopg[binary,pool]'
 	cd bindings/python && $(SERVERS) redis,postgresql $(VERSION_FOLDER)/bin/python -m pytest --junitxml=$(REPORTS)/pytest.xml \
-		$(patsubst %,tests/test_%.py,asyncio block conformance decorator interpreters lock overlapping_blocks transaction)
+		$(patsubst %,tests/test_%.py,asyncio block conformance decorator interpreters late_leases lock overlapping_blocks transaction)
 
 # Tests an ORM on Python 3.12, which all its versions support: $(call try-orm,PACKAGES,TESTS)
 define try-orm
@@ -82,7 +82,7 @@ version-oldest-pypi: tools-mongodb tools-mysql
 	$(VENV)/uv pip install --quiet --system-certs --python $(VERSION_FOLDER)/bin/python --reinstall-package fencelock \
 		target/wheels/dev/fencelock-*.whl -r tests/oldest-requirements.txt
 	cd bindings/python && FENCELOCK_TEST_TIER=all $(SERVERS) redis,mongodb,postgresql,mariadb,mysql $(VERSION_FOLDER)/bin/python -m pytest \
-		--junitxml=$(REPORTS)/pytest.xml $(patsubst %,tests/test_%.py,diagnostics eventlet gevent prometheus redis_clients scenarios transaction_drivers) \
+		--junitxml=$(REPORTS)/pytest.xml $(patsubst %,tests/test_%.py,diagnostics eventlet gevent loop_in_greenlet prometheus redis_clients scenarios transaction_drivers) \
 		-k 'not ($(NOT_WITH_OLDEST))'
 
 # Runs in a copy of the two packages, so that their imports find the old libraries.

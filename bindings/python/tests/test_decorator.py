@@ -290,6 +290,40 @@ def test_g1_a_wrapped_generator_is_rejected_unless_it_runs_under_the_lock(local:
     assert list(lock(lambda: (name for name in held(local)))()) == ["a"]
 
 
+def compiled(lazy: object, *methods: str) -> Any:
+    """Returns an object with these methods of ``lazy``, but of another type, as Cython does."""
+    return type("Compiled", (), {name: staticmethod(getattr(lazy, name)) for name in methods})()
+
+
+def test_g1_a_compiled_result_that_would_run_later_is_rejected(local: Client) -> None:
+    async def work() -> None: ...
+
+    def rows() -> Generator[None]:
+        yield
+
+    async def rows_async() -> AsyncGenerator[None]:
+        yield
+
+    lock = local.lock("a")
+    generators: list[Any] = [
+        compiled(rows(), "__iter__", "__next__", "send", "throw", "close"),
+        compiled(rows_async(), "__aiter__", "__anext__", "asend", "athrow", "aclose"),
+    ]
+    decorators: list[Any] = [lock, lock.skip_if_locked, lock.transaction(MagicMock())]
+    for decorate in decorators:
+        coroutine = work()
+        with pytest.raises(TypeError, match="returned a coroutine"):
+            decorate(compiled)(coroutine, "__await__", "send", "throw", "close")
+        assert inspect.getcoroutinestate(coroutine) == inspect.CORO_CLOSED
+        for generator in generators:
+            with pytest.raises(TypeError, match="generator"):
+                decorate(functools.wraps(rows)(lambda result: result))(generator)
+    for generator in generators:
+        with pytest.raises(TypeError, match="generator"):
+            lock.transaction(MagicMock())(lambda result: result)(generator)
+    assert not lock.locked()
+
+
 @pytest.mark.parametrize("field", ["{what}", "{what!r}"])
 @pytest.mark.parametrize(
     "what", [{"eu"}, frozenset(), {"a": 1}, {"a": 1}.keys(), {"a": 1}.values(), [(1, {"eu"})]]

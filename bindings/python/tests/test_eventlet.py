@@ -66,6 +66,23 @@ with fencelock.connect(url) as other, other.lock(name):
     killed.kill()
 lock.acquire(timeout=20).release()
 """,
+    "a kill during the delivery of a lease leaves nothing": """
+kept = []  # as a tracer keeps the variables of frames
+sys.setprofile(lambda frame, *_: kept.append(frame.f_locals.get("value")))
+second = name + "/second"
+def await_result_without_yielding(each):
+    while not client._native.holds(each):
+        pass
+    client._native.inspect(each).wait()
+with fencelock.connect(url) as other:
+    # Both results arrive in this order, before the hub delivers the first.
+    killer = eventlet.spawn(lambda: lock.acquire() and killed.kill())
+    eventlet.spawn(await_result_without_yielding, name)
+    killed = eventlet.spawn(client.lock(second, min_hold=3600).acquire)
+    eventlet.spawn(await_result_without_yielding, second)
+    killer.wait()
+    other.lock(second).acquire(timeout=20).release()
+""",
     "a forked child takes nothing from its parent": """
 with lock:
     waiting = eventlet.spawn(lambda: lock.acquire().release())

@@ -4,7 +4,7 @@ import _thread
 import asyncio
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -288,3 +288,30 @@ def test_g2_only_the_owners_own_check_counts_as_seeing_the_loss() -> None:
         with pytest.raises(LockLost), lock:
             raise AssertionError("the body would rely on stale reads of the outer code")
         expect_loss(lock.release)
+
+
+@pytest.mark.parametrize("method", ["acquire_async", "try_acquire_async"])
+def test_g1_callbacks_of_a_loop_cannot_share_an_rlock(
+    client: Client, name: str, method: str
+) -> None:
+    """Tornado's `gen.coroutine` runs its steps in such callbacks, which have no task."""
+
+    async def in_callback(lock: fencelock.Lock) -> fencelock.Lease:
+        loop = asyncio.get_running_loop()
+        started: asyncio.Future[Awaitable[fencelock.Lease]] = loop.create_future()
+
+        def callback() -> None:
+            try:
+                started.set_result(getattr(lock, method)())
+            except InvalidArgument as error:
+                started.set_exception(error)
+
+        loop.call_soon(callback)
+        return await (await started)
+
+    with pytest.raises(InvalidArgument, match=r"no current task.*Use `client.lock` instead"):
+        asyncio.run(in_callback(client.rlock(name)))
+    asyncio.run(in_callback(client.lock(name))).release()
+    # Before a loop runs, the caller is its thread.
+    asyncio.run(getattr(client.rlock(name), method)())
+    client.rlock(name).release()
