@@ -312,7 +312,7 @@ def test_g1_a_compiled_result_that_would_run_later_is_rejected(local: Client) ->
     decorators: list[Any] = [lock, lock.skip_if_locked, lock.transaction(MagicMock())]
     for decorate in decorators:
         coroutine = work()
-        with pytest.raises(TypeError, match="returned a coroutine"):
+        with pytest.raises(TypeError, match=r"returned a coroutine.*(`async with`|a block)"):
             decorate(compiled)(coroutine, "__await__", "send", "throw", "close")
         assert inspect.getcoroutinestate(coroutine) == inspect.CORO_CLOSED
         for generator in generators:
