@@ -39,7 +39,8 @@ def beside_a_loop(is_in_task):
 
 CASES = {
     "greenlets don't share an rlock": """
-with beside_a_loop(is_in_task=True), rlock:
+with beside_a_loop(is_in_task=True):
+    rlock.acquire()
     assert spawn(rlock.try_acquire)() is None
 """,
     "a greenlet keeps its own lease while a loop starts": """
