@@ -37,6 +37,8 @@ final class LockedCall {
     }
 
     private static final Log LOG = LogFactory.getLog(Locked.class);
+    private static final String STALE_ENTITIES = "runs with JPA entities from before the lock, which Hibernate"
+            + " doesn't read again. Call EntityManager.refresh on each one that the lock protects";
 
     private final LockFactory locks;
     private final List<String> names;
@@ -171,6 +173,12 @@ final class LockedCall {
         if (!settings.isFenced) {
             // Advice inside the lock may have taken long.
             checkHolds();
+            if (!isReentry
+                    && !outerResources.isEmpty()
+                    && !warnings.hasLogged(STALE_ENTITIES)
+                    && OrmSessions.hasEntities(outerResources.values())) {
+                warnings.warnOnce(STALE_ENTITIES);
+            }
         }
         if (transaction == null) {
             return body.run();
@@ -214,8 +222,7 @@ final class LockedCall {
     private TransactionFence writeFence(SpringTransaction transaction, Map<Object, Object> resources) {
         boolean hasEntities = OrmSessions.hasEntities(outerResources.values());
         if (hasEntities && !isReentry) {
-            warnings.warnOnce("runs with JPA entities from before the lock, which Hibernate doesn't read again. Call"
-                    + " EntityManager.refresh on each one that the lock protects");
+            warnings.warnOnce(STALE_ENTITIES);
         }
         TransactionFence fence = new TransactionFence(
                 fences, resources, locks.properties.getJdbc().isAllowLazyRouting());

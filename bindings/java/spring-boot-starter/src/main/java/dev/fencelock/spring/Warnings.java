@@ -13,6 +13,10 @@ final class Warnings {
         this.method = method;
     }
 
+    boolean hasLogged(String text) {
+        return logged.contains(text);
+    }
+
     void warnOnce(String text) {
         if (logged.add(text)) {
             LogFactory.getLog(Locked.class).warn(method + " " + text);

@@ -8,6 +8,7 @@ import java.util.HashSet;
 import java.util.List;
 import java.util.Set;
 import java.util.concurrent.Callable;
+import java.util.concurrent.Executors;
 import java.util.function.BooleanSupplier;
 import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.BeforeAll;
@@ -17,6 +18,7 @@ import org.springframework.boot.test.system.CapturedOutput;
 import org.springframework.boot.test.system.OutputCaptureExtension;
 import org.springframework.orm.jpa.EntityManagerHolder;
 import org.springframework.orm.jpa.SharedEntityManagerCreator;
+import org.springframework.transaction.annotation.Transactional;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 
 /** A lock leaves the entities of its caller alone. */
@@ -32,7 +34,7 @@ class JpaTest {
     @BeforeAll
     static void start() {
         database = new Database("postgresql");
-        app = new App(database).with(App.JPA).beans(Shop.class, Statements.class);
+        app = new App(database).with(App.JPA).beans(Shop.class, Stock.class, Statements.class);
         app.set("logging.level.dev.fencelock.spring=warn").start();
     }
 
@@ -73,6 +75,47 @@ class JpaTest {
             return app.bean(Statements.class).of(() -> shop.lockedWithoutTransaction(1, () -> null));
         };
         assertThat(shop.transactional(work)).isEmpty();
+    }
+
+    /** Each method warns only once, so no other test may call these. */
+    static class Stock {
+        @Locked("stock")
+        @Transactional
+        public void inTransaction(Runnable body) {
+            body.run();
+        }
+
+        @Locked("stock")
+        public void withoutTransaction() {}
+
+        @Locked("stock")
+        public void joined() {}
+    }
+
+    @Test
+    @ExtendWith(OutputCaptureExtension.class)
+    void aPlainLockWarnsOnceAboutEntitiesFromBeforeTheLock(CapturedOutput output) throws Exception {
+        Stock stock = app.bean(Stock.class);
+        inRequest(Executors.callable(() -> stock.inTransaction(() -> {
+            entities.find(Product.class, 1);
+            stock.joined();
+        })));
+        assertThat(output).doesNotContain("JPA entities");
+
+        for (int i = 0; i < 2; i++) {
+            inRequest(Executors.callable(() -> {
+                entities.find(Product.class, 1);
+                stock.inTransaction(() -> {});
+                stock.withoutTransaction();
+            }));
+            shop.transactional(Executors.callable(() -> {
+                entities.find(Product.class, 1);
+                stock.joined();
+            }));
+        }
+        for (String method : new String[] {"inTransaction(Runnable)", "withoutTransaction()", "joined()"}) {
+            assertThat(output).containsOnlyOnce(method + " runs with JPA entities from before the lock");
+        }
     }
 
     @Test
