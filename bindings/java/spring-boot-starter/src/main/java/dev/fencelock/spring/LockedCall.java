@@ -212,7 +212,7 @@ final class LockedCall {
         Runnable check = settings.isFenced ? writeFence(outer, outerResources)::verify : this::checkHolds;
         endsWithOuter = true;
         outer.checkBeforeCommit(check);
-        outer.afterCallbacks(this::release);
+        outer.afterCallbacks(this::release, outerResources.values());
         // The fence can't wait for the commit to be verified, because the caller may roll back to a savepoint.
         try (Cleanup last = check::run) {
             return body.run();
