@@ -93,7 +93,7 @@ class StarterGuardTest {
     }
 
     /** Returns the class path of an application that has only the starter. */
-    private static List<String> bareClassPath() {
+    static List<String> bareClassPath() {
         List<String> files = Jvm.classPath();
         files.removeIf(file ->
                 !BareApplication.NEEDED.matcher(new File(file).getName()).lookingAt());
