@@ -28,6 +28,10 @@ final class LockSettings {
         this.skipsIfLocked = skipsIfLocked;
     }
 
+    LockSettings withLimit(int limit) {
+        return new LockSettings(options.limit(limit), isShared, isFenced, timeout, skipsIfLocked);
+    }
+
     /** Returns the settings of a call that waits for a lock without a fence. */
     static LockSettings plain(LockOptions options) {
         return new LockSettings(options, OptionValues.isShared(options), false, OptionValues.timeout(options), false);

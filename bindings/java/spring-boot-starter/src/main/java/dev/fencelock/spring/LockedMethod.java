@@ -28,6 +28,7 @@ import org.springframework.context.expression.BeanFactoryResolver;
 import org.springframework.core.DefaultParameterNameDiscoverer;
 import org.springframework.core.ResolvableType;
 import org.springframework.core.annotation.AnnotatedElementUtils;
+import org.springframework.expression.EvaluationContext;
 import org.springframework.expression.spel.support.StandardEvaluationContext;
 import org.springframework.expression.spel.support.StandardTypeLocator;
 import org.springframework.scheduling.annotation.Async;
@@ -55,6 +56,9 @@ final class LockedMethod {
 
     /** Holds the parts that all calls share, because they cache their reflection. */
     private final StandardEvaluationContext shared = new StandardEvaluationContext();
+
+    /** The expression that gives each call its limit, or null. */
+    private LimitTemplate limitOfCall;
 
     /** Parses one of the methods that {@link LockedPointcut#methodsOf} returns for the type. */
     LockedMethod(Method method, Class<?> type, ConfigurableListableBeanFactory beans) {
@@ -156,17 +160,42 @@ final class LockedMethod {
         if (locked.shared()) {
             options = options.shared();
         }
-        if (locked.limit() != 1) {
-            options = options.limit(locked.limit());
+        int limit = parseLimit(locked);
+        if (limit != 1) {
+            options = options.limit(limit);
         }
         if (locked.skipIfLocked() && !locked.timeout().isEmpty()) {
             mistakes.add("skipIfLocked makes one attempt, so it can't have a timeout. Remove one of them");
         }
-        if (locked.fence() && (locked.shared() || locked.limit() != 1)) {
+        if (locked.fence() && (locked.shared() || limit != 1)) {
             mistakes.add("the fence needs an exclusive lock. Remove either fence, or shared and limit");
         }
         Duration timeout = parseTime("timeout", locked.timeout());
         return new LockSettings(options, locked.shared(), locked.fence(), timeout, locked.skipIfLocked());
+    }
+
+    /** Returns 1 for a mistake. For an expression, it returns 2 as a stand-in, so that the checks see a semaphore. */
+    private int parseLimit(Locked locked) {
+        String source = locked.limitString();
+        if (source.isEmpty()) {
+            return locked.limit();
+        }
+        if (locked.limit() != 1) {
+            mistakes.add("the annotation has both limit and limitString. Remove one of them");
+        }
+        try {
+            LimitTemplate template = new LimitTemplate(source, resolvePlaceholders(source));
+            Integer constant = template.constant();
+            if (constant != null) {
+                return constant;
+            }
+            mistakes.addAll(template.findMistakes(variables.keySet()));
+            limitOfCall = template;
+            return 2;
+        } catch (InvalidArgumentException mistake) {
+            mistakes.add(mistake.getMessage());
+            return 1;
+        }
     }
 
     /** Returns true for a valid group that the core would leave without one, although it can't be an id. */
@@ -246,14 +275,24 @@ final class LockedMethod {
         }
     }
 
-    /** Returns the names that a call locks, sorted and without duplicates. */
-    List<String> names(Object bean, Object[] arguments) {
+    /** Returns the variables and beans that the expressions of one call can use. */
+    EvaluationContext context(Object bean, Object[] arguments) {
         StandardEvaluationContext context = new StandardEvaluationContext(bean);
         context.setBeanResolver(shared.getBeanResolver());
         context.setTypeConverter(shared.getTypeConverter());
         context.setTypeLocator(shared.getTypeLocator());
         context.setPropertyAccessors(shared.getPropertyAccessors());
         variables.forEach((name, index) -> context.setVariable(name, arguments[index]));
+        return context;
+    }
+
+    /** Returns the settings of a call, with its limit. */
+    LockSettings settings(EvaluationContext context) {
+        return limitOfCall == null ? settings : settings.withLimit(limitOfCall.evaluate(context));
+    }
+
+    /** Returns the names that a call locks, sorted and without duplicates. */
+    List<String> names(EvaluationContext context) {
         Set<String> all = new TreeSet<>();
         names.forEach(name -> all.addAll(name.evaluate(context)));
         if (all.isEmpty()) {

@@ -38,12 +38,19 @@ final class NameTemplate {
     /** Finds a gap as {@code @GetMapping} takes it. Without a parameter, it is a Redis hash tag. */
     private static final Pattern PATH_VARIABLE = Pattern.compile("\\{(\\w+)[.}]");
 
-    private final String source;
+    /** The start of each error message. */
+    private final String label;
+
     private final List<Expression> parts;
 
     /** Parses a name whose placeholders are resolved. */
     NameTemplate(String source) {
-        this.source = source;
+        this(source, "lock \"" + source + "\"");
+    }
+
+    /** Parses the text of another attribute. */
+    NameTemplate(String source, String label) {
+        this.label = label;
         try {
             Expression parsed = PARSER.parseExpression(source, ParserContext.TEMPLATE_EXPRESSION);
             parts = parsed instanceof CompositeStringExpression
@@ -84,6 +91,15 @@ final class NameTemplate {
             }
         }
         return names;
+    }
+
+    /** Returns the value of a template that is only one expression. */
+    Object evaluateAlone(EvaluationContext context) {
+        try {
+            return parts.get(0).getValue(context);
+        } catch (EvaluationException | InvalidArgumentException error) {
+            throw new InvalidArgumentException(quote(error.getMessage()));
+        }
     }
 
     private static List<String> append(List<String> names, List<String> texts) {
@@ -158,6 +174,6 @@ final class NameTemplate {
     }
 
     private String quote(String mistake) {
-        return "lock \"" + source + "\": " + mistake;
+        return label + ": " + mistake;
     }
 }
