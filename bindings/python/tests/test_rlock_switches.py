@@ -10,9 +10,10 @@ import threading
 import uuid
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from types import FrameType
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -165,6 +166,49 @@ def test_g12_either_the_owner_enters_again_or_another_thread_detaches(client: Cl
             client.resume(detached).release()
         else:
             assert_ends_with(lock, inner, given)
+
+
+def each_stall() -> Iterator[Switch]:
+    """Yields switches that stall the worker at each line, before the owner has begun."""
+    with ThreadPoolExecutor(1) as pool:
+        for worker_line in itertools.count():
+            yield (switch := Switch(pool, 0, worker_line))
+            if not switch.has_paused_worker:
+                assert worker_line > 5, "the tracer has missed the code"
+                return
+
+
+def test_a_block_whose_hold_another_thread_releases_is_no_reason_to_reject_a_wait(
+    client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # The wait itself would last forever, because the stalled worker hasn't sent its release.
+    monkeypatch.setattr("fencelock._lock.wait_for_lease", Mock(side_effect=InterruptedError))
+    for switch in each_stall():
+        lock = client.rlock(uuid.uuid4().hex)
+        with asyncio.run(lock.acquire_async()) as given:
+
+            def enter(lock: Lock = lock) -> Lease | None:
+                with suppress(InterruptedError):
+                    return lock.acquire()
+                return None
+
+            inner, _ = switch.run(enter, given.release)
+        assert_ends_with(lock, inner)
+
+
+def test_g7_a_detach_that_stalls_for_a_ttl_spares_the_owners_next_hold(client: Client) -> None:
+    for switch in each_stall():
+        lock = client.rlock(uuid.uuid4().hex, timeout=0)
+        given = lock.acquire()
+
+        def enter(lock: Lock = lock, given: Lease = given) -> Lease | None:
+            if given.held:
+                return None
+            client.force_release(lock.name)  # as the ttl would
+            return lock.acquire()
+
+        if second := switch.run(enter, given.detach)[0]:
+            assert_ends_with(lock, second)
 
 
 def test_g12_entering_during_slow_detaches_fails_until_all_of_them_have_failed(
