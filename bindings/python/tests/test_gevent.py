@@ -114,6 +114,17 @@ def test_blocking_calls_wait_through_the_hub_of_gevent(fork_url: str, name: str,
         program.end()
 
 
+@pytest.mark.parametrize(
+    "case", ["greenlets take turns", "gevent.wait returns after the last call"]
+)
+def test_waits_work_with_libuv(
+    redis_url: str, name: str, case: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("GEVENT_LOOP", "libuv")
+    with Program(PRELUDE + CASES[case], redis_url, name) as program:
+        program.end()
+
+
 @pytest.mark.parametrize("thread", [False, True])
 def test_waits_work_with_any_threads(redis_url: str, name: str, thread: bool) -> None:
     prelude = PRELUDE.replace("patch_all()", f"patch_all(thread={thread})")

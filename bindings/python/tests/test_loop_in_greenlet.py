@@ -94,3 +94,67 @@ def test_g1_a_greenlet_is_no_task(library: str, case: str) -> None:
     patch = f"import warnings; warnings.simplefilter('ignore'); {PATCHES[library]}"
     with Program(patch + PRELUDE + CASES[case]) as program:
         program.end()
+
+
+# Like uvloop, this loop has no frames of asyncio on the stack, and isn't one of asyncio's classes.
+FRAMELESS_LOOP = """
+import asyncio, types
+run = asyncio.Handle._run
+asyncio.Handle._run = types.FunctionType(run.__code__, dict(run.__globals__))
+asyncio.BaseEventLoop = type("Other", (), {})
+"""
+
+
+@pytest.mark.parametrize("case", [case for case in CASES if "waits for another" not in case])
+def test_g1_a_greenlet_is_no_task_of_uvloop(case: str) -> None:
+    with Program(PATCHES["gevent"] + FRAMELESS_LOOP + PRELUDE + CASES[case]) as program:
+        program.end()
+
+
+UNPATCHED = """
+def enter():
+    assert rlock.try_acquire() is None
+    with contextlib.suppress(fencelock.InvalidArgument):
+        rlock.acquire(timeout=20)  # would stop the whole thread
+        raise AssertionError("two hold it")
+async def main():
+    await rlock.acquire_async()
+    in_greenlet(enter)
+    await rlock.release_async()
+asyncio.run(main())
+"""
+
+
+@pytest.mark.parametrize("loop", ["", FRAMELESS_LOOP], ids=["asyncio", "uvloop"])
+@pytest.mark.parametrize(("library", "join"), [("gevent", "get"), ("eventlet", "wait")])
+def test_g1_a_greenlet_is_no_task_without_patches(library: str, join: str, loop: str) -> None:
+    start = f"""
+import warnings; warnings.simplefilter("ignore")
+import {library}
+in_greenlet = lambda work: {library}.spawn(work).{join}()
+"""
+    sqlalchemy = CASES["SQLAlchemy's run_sync continues its task"]
+    with Program(start + loop + PRELUDE + UNPATCHED + sqlalchemy) as program:
+        program.end()
+
+
+def test_g1_a_greenlet_that_may_be_a_task_gets_no_rlock() -> None:
+    code = """
+import gevent
+def enter():
+    with contextlib.suppress(fencelock.Unsupported):
+        rlock.try_acquire()
+        raise AssertionError("it may have entered the task's hold")
+    with client.lock("b"):
+        pass
+async def steps():
+    await rlock.acquire_async()
+    gevent.spawn(enter).get()
+    await rlock.release_async()
+    yield
+async def main():
+    await asyncio.ensure_future(steps().asend(None))  # has no frame, like a compiled coroutine
+asyncio.run(main())
+"""
+    with Program(PATCHES["gevent"] + FRAMELESS_LOOP + PRELUDE + code) as program:
+        program.end()
