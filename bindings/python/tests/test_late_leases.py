@@ -8,10 +8,12 @@ import sys
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import closing
+from pathlib import Path
 from types import FrameType
-from unittest.mock import Mock
+from unittest.mock import MagicMock, Mock
 
 import pytest
+import sqlalchemy
 
 from conftest import native_hook
 from fencelock import Client, Lease, Lock
@@ -122,3 +124,18 @@ def test_g7_an_interrupt_after_the_grant_releases_the_lease(
     with pytest.raises(KeyboardInterrupt):
         acquire(lock)
     assert_becomes_free(other, lock.name)
+
+
+@pytest.mark.parametrize("kind", ["lock", "rlock"])
+@pytest.mark.parametrize("url", ["memory"], indirect=True)
+def test_g7_only_a_transaction_whose_body_has_begun_leaves_a_cooldown(
+    client: Client, kind: str, tmp_path: Path
+) -> None:
+    lock = getattr(client, kind)("a", min_hold=3600)
+    unreachable = sqlalchemy.create_engine(f"sqlite:///{tmp_path}/missing/shop.db")
+    with pytest.raises(sqlalchemy.exc.OperationalError), lock.transaction(unreachable):
+        pytest.fail("it ran")
+    assert_becomes_free(client, "a")
+    with pytest.raises(KeyError), lock.transaction(MagicMock()):
+        raise KeyError
+    assert client.inspect("a").state == "cooldown"

@@ -151,6 +151,31 @@ def test_g6_a_dropped_pop_all_releases_nothing(client: Client, kind: str) -> Non
     asyncio.run(main())
 
 
+@pytest.mark.parametrize("kind", ["lock", "lease", "transaction"])
+@pytest.mark.parametrize("is_async", [False, True])
+def test_g1_a_dropped_exit_method_releases_nothing(
+    client: Client, kind: str, is_async: bool
+) -> None:
+    async def main() -> None:
+        manager: Any = lock.acquire() if kind == "lease" else lock
+        manager = lock.transaction(mock.MagicMock()) if kind == "transaction" else manager
+        saved = manager.__aexit__ if is_async else manager.__exit__
+        lease = lease_of(await manager.__aenter__() if is_async else manager.__enter__())
+        del saved
+        gc.collect()
+        assert lease.held
+        if is_async:
+            leaving = manager.__aexit__(None, None, None)
+            assert lease.held, "an exit by hand begins at its `await`"
+            await leaving
+        else:
+            manager.__exit__(None, None, None)
+
+    lock = client.lock("a")
+    asyncio.run(main())
+    assert not lock.locked()
+
+
 @pytest.mark.parametrize("successor", ["acquire", "transaction"])
 def test_g6_an_early_release_leaves_the_next_caller_of_the_thread_alone(
     client: Client, successor: str

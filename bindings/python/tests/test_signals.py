@@ -2,18 +2,22 @@
 caught."""
 
 import asyncio
+import gc
 import itertools
 import sys
+import traceback
 from collections.abc import Awaitable, Callable
+from contextlib import closing
 from pathlib import Path
 from types import FrameType
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 import fencelock
 from fencelock import Client, Lock
-from support import wait_until
+from support import Program, wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -31,24 +35,27 @@ def collecting(frame: FrameType | None) -> bool:
     return frame is not None
 
 
-def interrupted(block: Callable[[], None], number: int) -> SoftTimeLimitExceeded | None:
-    """Runs a block and raises at the given call or line of the package. Returns None if there are
+def interrupted(
+    block: Callable[[], None], number: int, events: tuple[str, ...] = ("call", "line")
+) -> SoftTimeLimitExceeded | None:
+    """Runs a block and raises at the given event of the package. Returns None if there are
     fewer."""
     moments = 0
 
     def moment(frame: FrameType, event: str, _: Any) -> Any:
         nonlocal moments
+        del _  # a real handler's traceback doesn't keep the value that a function returns
         code = frame.f_code
         if not code.co_filename.startswith(PACKAGE) or collecting(frame):
             return None
         # Until the block has entered, the caller is responsible for the lease, as without a block.
         if code.co_name == "__get__" or frame.f_lineno <= FIRST_LINE.get(code, 0):
             return moment
-        if event in ("call", "line"):
+        if event in events and not is_safe(frame, event):
             moments += 1
             if moments == number:
                 sys.settrace(None)
-                raise SoftTimeLimitExceeded(f"{event} {code.co_qualname}:{frame.f_lineno}")
+                raise SoftTimeLimitExceeded(f"{event} {code.co_name}:{frame.f_lineno}")
         return moment
 
     usual = sys.gettrace()
@@ -62,8 +69,16 @@ def interrupted(block: Callable[[], None], number: int) -> SoftTimeLimitExceeded
     return None
 
 
-ENTER = fencelock.Lease.__enter__.__code__
-FIRST_LINE = {ENTER: ENTER.co_firstlineno + 1}
+def is_safe(frame: FrameType, event: str) -> bool:
+    """Returns True between an entry and its body, or in the loop's own callbacks."""
+    if event == "return" and frame.f_code.co_name == "__enter__":
+        return True
+    callers = {each.f_code.co_name for each, _ in traceback.walk_stack(frame)}
+    return "_run_once" in callers and "in_task" not in callers
+
+
+ENTRIES = fencelock.Lease.__enter__.__code__, fencelock.Lease.__aenter__.__code__
+FIRST_LINE = {code: code.co_firstlineno + 1 for code in ENTRIES}
 
 
 def lock_block(lock: Lock, _: Lock) -> None:
@@ -90,15 +105,12 @@ def skipping_job(lock: Lock, _: Lock) -> None:
     lock.skip_if_locked(lambda: None)()
 
 
-@pytest.mark.parametrize("block", [lock_block, rlock_block, lease_block, hold_block, skipping_job])
-def test_g7_a_handler_that_raises_at_any_moment_of_a_block_leaves_nothing(
-    block: Callable[[Lock, Lock], None],
-) -> None:
+def assert_leaves_nothing(block: Callable[[Lock, Lock], None], *events: str) -> None:
     kept = []  # Sentry keeps tracebacks, too
     with fencelock.connect("memory:") as client:
         lock, rlock = client.lock("a"), client.rlock("a")
         for number in itertools.count(1):
-            error = interrupted(lambda: block(lock, rlock), number)
+            error = interrupted(lambda: block(lock, rlock), number, events)
             if error is None:
                 break
             kept.append(error)
@@ -106,9 +118,117 @@ def test_g7_a_handler_that_raises_at_any_moment_of_a_block_leaves_nothing(
                 wait_until(lambda: client.inspect("a").state == "free", limit=5)
                 assert not rlock.held and not lock._open and not rlock._open
             except AssertionError as left:
-                left.add_note(f"after {error}")
-                raise
+                raise AssertionError(f"after {error}") from left
     assert len(kept) > 30
+
+
+@pytest.mark.parametrize("block", [lock_block, rlock_block, lease_block, hold_block, skipping_job])
+def test_g7_a_handler_that_raises_at_any_moment_of_a_block_leaves_nothing(
+    block: Callable[[Lock, Lock], None],
+) -> None:
+    assert_leaves_nothing(block, "call", "line")
+
+
+@pytest.mark.parametrize("block", [lock_block, rlock_block, skipping_job])
+def test_g7_a_handler_that_raises_while_a_function_returns_leaves_nothing(
+    block: Callable[[Lock, Lock], None],
+) -> None:
+    """Python 3.10 runs handlers there."""
+    assert_leaves_nothing(block, "return")
+
+
+@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
+@pytest.mark.parametrize("kind", ["lock", "rlock", "lease"])
+def test_g7_a_handler_that_raises_at_any_moment_of_an_async_block_leaves_nothing(kind: str) -> None:
+    async def in_task(lock: Lock, rlock: Lock) -> None:
+        if kind == "rlock":
+            async with rlock, rlock:
+                pass
+        else:
+            async with lock if kind == "lock" else await lock.acquire_async():
+                pass
+
+    with closing(asyncio.new_event_loop()) as loop:
+        assert_leaves_nothing(
+            lambda *locks: loop.run_until_complete(in_task(*locks)), "call", "line"
+        )
+    gc.collect()  # the warnings come now
+
+
+@pytest.mark.parametrize("form", ["with", "async with"])
+def test_g7_an_interrupted_entry_leaves_no_cooldown(
+    form: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def main(lock: Lock) -> None:
+        if form == "with":
+            lock_block(lock, lock)
+        async with lock:
+            pass
+
+    monkeypatch.setattr("fencelock._lease.enter_block", Mock(side_effect=SoftTimeLimitExceeded))
+    with fencelock.connect("memory:") as client:
+        with pytest.raises(SoftTimeLimitExceeded):
+            asyncio.run(main(client.lock("a", min_hold=3600)))
+        wait_until(lambda: client.inspect("a").state != "held")
+        assert client.inspect("a").state == "free"
+
+
+IN_HUB = """
+import itertools, os, signal, sys
+import fencelock
+client, package = fencelock.connect("memory:"), os.path.dirname(fencelock.__file__)
+signal.alarm(30)
+
+def raise_in_hub(number):
+    # Python runs handlers when a function starts, and after a call of a built-in.
+    moments = itertools.count()
+    def moment(frame, event, _):
+        is_ours = frame.f_code.co_filename.startswith(package) and is_hub()
+        if is_ours and event in ("call", "c_return") and next(moments) == number:
+            raise KeyError
+    return moment
+
+def work(name):
+    with client.lock(name):
+        pass
+
+for number in itertools.count():
+    sys.setprofile(raise_in_hub(number))
+    for job in [spawn(work, name) for name in "abc"]:
+        job()
+    if sys.getprofile():  # an error would have removed it
+        break
+sys.setprofile(None)
+assert number > 5
+"""
+
+HUBS = {
+    "gevent": """
+import gevent, gevent.monkey; gevent.monkey.patch_all()
+hub = gevent.get_hub(); hub.exception_stream = None
+is_hub, spawn = lambda: gevent.getcurrent() is hub, lambda *job: gevent.spawn(*job).get
+""",
+    "eventlet": """
+import warnings; warnings.simplefilter("ignore")  # eventlet announces its retirement
+import eventlet, eventlet.debug, eventlet.hubs; eventlet.monkey_patch()
+hub = eventlet.hubs.get_hub(); eventlet.debug.hub_exceptions(False)
+is_hub = lambda: eventlet.getcurrent() is hub.greenlet
+spawn = lambda *job: eventlet.spawn(*job).wait
+""",
+}
+
+
+@pytest.mark.parametrize("library", HUBS)
+def test_a_handler_that_raises_in_the_hub_stops_no_call(library: str) -> None:
+    with Program(HUBS[library] + IN_HUB) as program:
+        program.end()
+
+
+def test_g7_a_handler_may_raise_at_the_end_of_a_long_block() -> None:
+    """Up to Python 3.10, such a block begins with a longer instruction."""
+    scope: dict[str, Any] = {}
+    exec("def block(lock, _):\n    with lock:\n" + "        repr(lock.__class__)\n" * 100, scope)
+    assert_leaves_nothing(scope["block"], "call")
 
 
 async def resume(client: Client) -> object:

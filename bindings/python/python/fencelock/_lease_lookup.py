@@ -3,7 +3,7 @@
 from weakref import WeakKeyDictionary
 
 from . import _native
-from ._caller import current_owner
+from ._caller import UnknownOwner, current_owner
 from ._enclosing import EnclosingBlock
 from ._errors import InvalidArgument, NotOwner
 from ._exit_guard import running_generator
@@ -54,6 +54,11 @@ class LeaseLookup:
 
     def unreleased(self, owner: object) -> list[Lease]:
         """Returns the leases that the owner has yet to release, oldest first."""
+        if isinstance(owner, UnknownOwner):
+            raise owner.error(
+                self.name,
+                "Use `client.lock` instead of `client.rlock`, keep the lease, and call its methods",
+            )
         record = self._records.get(owner)
         return record.unreleased(self.name) if record else []
 
@@ -73,8 +78,11 @@ class LeaseLookup:
 
     # Reentrancy.
 
-    def reenter(self, owner: object) -> Hold | None:
-        """Adds a hold if the owner has this reentrant lock. Raises LockLost after a loss."""
+    def reenter(self, owner: object, taken: list[Lease]) -> Hold | None:
+        """Adds a hold if the owner has this reentrant lock, and also appends it to ``taken``.
+
+        Raises LockLost after a loss.
+        """
         outer, hold = self.latest_hold(owner), None
         if outer is None:
             return None
@@ -95,6 +103,7 @@ class LeaseLookup:
             return None
         try:
             hold = Hold(outer._native, self._client, outer._limit, owner, outer._record)
+            hold.is_reentry = True
             outer._record.leases.setdefault(self.name, []).append(hold)
             # Another thread first marks or removes the outer hold, and then looks for others. So
             # either that thread sees the new hold, or these tests see that the lease may be ending.
@@ -105,13 +114,14 @@ class LeaseLookup:
                 )
             if outer in outer._record.leases.get(self.name, ()):
                 self._return_to_block(hold, owner, outer._record)
+                taken.append(hold)
                 return hold
             hold._release_if_held()
         except BaseException:  # also from a signal handler
             if hold is not None:
                 hold._release_if_held()
             raise
-        return self.reenter(owner)  # the outer hold has just ended, but the owner may have others
+        return self.reenter(owner, taken)  # the outer hold has just ended, but there may be others
 
     def _is_upgrade(self, hold: Hold) -> bool:
         return hold._limit > self._limit and hold._native.held
