@@ -73,6 +73,8 @@ def is_safe(frame: FrameType, event: str) -> bool:
     """Returns True between an entry and its body, or in the loop's own callbacks."""
     if event == "return" and frame.f_code.co_name == "__enter__":
         return True
+    if event == "call" and sys.version_info < (3, 11) and frame.f_lasti >= 0:
+        return True  # Python runs no handler while it resumes a coroutine
     callers = {each.f_code.co_name for each, _ in traceback.walk_stack(frame)}
     return "_run_once" in callers and "in_task" not in callers
 
@@ -185,8 +187,13 @@ def raise_in_hub(number):
     def moment(frame, event, _):
         is_ours = frame.f_code.co_filename.startswith(package) and is_hub()
         if is_ours and event in ("call", "c_return") and next(moments) == number:
+            sys.settrace(raise_again if sys.argv[1] == "twice" else None)
             raise KeyError
     return moment
+
+def raise_again(frame, *_):
+    if frame.f_code.co_filename.startswith(package) and is_hub():
+        raise KeyError
 
 def work(name):
     with client.lock(name):
@@ -199,6 +206,7 @@ for number in itertools.count():
     if sys.getprofile():  # an error would have removed it
         break
 sys.setprofile(None)
+sys.settrace(None)
 assert number > 5
 """
 
@@ -218,9 +226,11 @@ spawn = lambda *job: eventlet.spawn(*job).wait
 }
 
 
-@pytest.mark.parametrize("library", HUBS)
-def test_a_handler_that_raises_in_the_hub_stops_no_call(library: str) -> None:
-    with Program(HUBS[library] + IN_HUB) as program:
+@pytest.mark.parametrize(
+    ("library", "times"), [("gevent", "once"), ("gevent", "twice"), ("eventlet", "once")]
+)
+def test_a_handler_that_raises_in_the_hub_stops_no_call(library: str, times: str) -> None:
+    with Program(HUBS[library] + IN_HUB, times) as program:
         program.end()
 
 
