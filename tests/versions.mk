@@ -56,7 +56,7 @@ version-python-%:
 	$(VENV)/uv pip install --quiet --system-certs --python $(VERSION_FOLDER)/bin/python --reinstall-package fencelock \
 		target/wheels/dev/fencelock-*.whl 'pytest<9' pytest-timeout redis pymongo anyio trio asyncpg 'sqlalchemy[asyncio]' aiosqlite 'psycopg[binary,pool]'
 	cd bindings/python && $(SERVERS) redis,postgresql $(VERSION_FOLDER)/bin/python -m pytest --junitxml=$(REPORTS)/pytest.xml \
-		$(patsubst %,tests/test_%.py,asyncio block conformance decorator interpreters late_leases lock overlapping_blocks transaction)
+		$(patsubst %,tests/test_%.py,asyncio block conformance decorator interpreters late_leases lock name_values overlapping_blocks transaction)
 
 # Tests an ORM on Python 3.12, which all its versions support: $(call try-orm,PACKAGES,TESTS)
 define try-orm

@@ -1,0 +1,146 @@
+"""The values in a decorator's name. Collections follow the rules of Spring's ``@Locked``."""
+
+import array
+import asyncio
+import collections
+import enum
+import itertools
+from collections.abc import Iterator
+from typing import Any
+from unittest.mock import MagicMock
+
+import pytest
+
+import fencelock
+from fencelock import Client, InvalidArgument, LockTimeout
+
+Month = collections.namedtuple("Month", "year month")
+Region: Any = enum.Enum("Region", {"EU": "eu"}, type=str)
+Size: Any = enum.Enum("Size", {"SMALL": 1})
+Right: Any = enum.Flag("Right", ["READ", "WRITE"])
+
+
+class Order(dict[str, int]):
+    def __str__(self) -> str:
+        return f"order-{self['id']}"
+
+
+class Query:
+    """Has items and no text of its own, like Django's ``QuerySet``."""
+
+    def __iter__(self) -> Iterator[int]:
+        return iter([1, 2])
+
+    def __len__(self) -> int:
+        return 2
+
+
+@pytest.fixture
+def local() -> Iterator[Client]:
+    with fencelock.connect("memory:") as client:
+        yield client
+
+
+def held(client: Client) -> list[str]:
+    return sorted(info.name for info in client.list())
+
+
+def names(client: Client, template: str, value: object) -> list[str]:
+    return client.lock(template)(lambda value: held(client))(value)
+
+
+@pytest.mark.parametrize(
+    "ids",
+    [
+        *([2, 1, 2], {1, 2}, frozenset({1, 2}), range(1, 3), [[1], [], [{2}]]),
+        *({1: 0, 2: 0}.keys(), {"a": 1, "b": 2}.values()),
+        *(collections.deque([1, 2]), array.array("i", [1, 2])),
+    ],
+    ids=str,
+)
+def test_g1_a_collection_locks_each_item(local: Client, ids: object) -> None:
+    assert names(local, "product/{value}", ids) == ["product/1", "product/2"]
+    assert names(local, "{value:02}/stock", ids) == ["01/stock", "02/stock"]
+
+
+def test_g1_each_decorator_waits_for_the_holder_of_one_item(local: Client) -> None:
+    def sell(ids: list[int]) -> list[str]:
+        return held(local)
+
+    async def sell_async(ids: list[int]) -> list[str]:
+        return held(local)
+
+    lock = local.lock("product/{ids}", timeout=0)
+    calls: list[Any] = [
+        lock(sell),
+        lock.transaction(MagicMock())(sell),
+        lambda ids: asyncio.run(lock(sell_async)(ids)),
+        lambda ids: lock(lambda *ids: held(local))(*ids),
+    ]
+    for call in calls:
+        with local.lock("product/2"), pytest.raises(LockTimeout):
+            call([1, 2])
+        assert call([1, 2]) == ["product/1", "product/2"]
+    with local.lock("product/2"):
+        assert lock.skip_if_locked(sell)([1, 2]) is None
+
+
+def test_g1_empty_collections_must_leave_a_name(local: Client) -> None:
+    both = local.lock_all(["a/{a}", "b/{b}"])(lambda a, b: held(local))
+    assert both([1, 2], {3}) == ["a/1", "a/2", "b/3"]
+    assert both([], 3) == ["b/3"]
+    with pytest.raises(InvalidArgument, match="would run without a lock"):
+        both([], [[]])
+
+
+def test_g1_a_name_has_only_one_collection(local: Client) -> None:
+    stock = local.lock("{shops}/{ids}")(lambda shops, ids: held(local))
+    assert stock("eu", [1, 2]) == ["eu/1", "eu/2"]
+    with pytest.raises(InvalidArgument, match="only one collection"):
+        stock(["eu"], [1, 2])
+
+
+def test_g1_a_reentrant_lock_rejects_a_collection(local: Client) -> None:
+    with pytest.raises(InvalidArgument, match=r"Use `client\.lock`"):
+        local.rlock("product/{ids}")(lambda ids: pytest.fail("it ran"))([1, 2])
+
+
+@pytest.mark.parametrize(
+    "value", [(1, 2), [(1, 2)], {1: 2}, {1: 2}.items(), itertools.repeat(1, 2), Query()]
+)
+def test_g1_a_value_that_is_neither_one_key_nor_a_list_is_rejected(
+    local: Client, value: object
+) -> None:
+    with pytest.raises(InvalidArgument, match="To lock each item, pass a list"):
+        names(local, "{value}", value)
+
+
+@pytest.mark.parametrize("field", ["{value!s}", "{value!r}"])
+@pytest.mark.parametrize(
+    "value", [{"eu"}, frozenset(), {"a": 1}, {"a": 1}.keys(), {"a": 1}.values(), [(1, {"eu"})]]
+)
+def test_g1_the_text_of_a_set_or_dict_is_no_name(local: Client, field: str, value: object) -> None:
+    with pytest.raises(InvalidArgument, match="order of a set or dict"):
+        names(local, field, value)
+
+
+def test_single_values_keep_their_text(local: Client) -> None:
+    for value in "ab", b"ab", None, Month(2026, 1), Order(id=7), collections.UserString("ab"):
+        assert names(local, "{value}", value) == [str(value)]
+    assert names(local, "{value!s}", (1, 2)) == ["(1, 2)"]
+    assert names(local, "{value[0]}", (1, 2)) == ["1"]
+
+
+def test_g1_an_enum_locks_its_value(local: Client) -> None:
+    values = {Region.EU: "eu", Size.SMALL: "1", Right.READ | Right.WRITE: "3"}
+    for member, value in values.items():
+        assert names(local, "{value}", member) == names(local, "{value}", [member]) == [value]
+    assert names(local, "{value:03}", Size.SMALL) == ["001"]
+    assert names(local, "{value.name}", Region.EU) == ["EU"]
+
+
+def test_a_deployment_can_lock_the_whole_text_next_to_the_new_names(local: Client) -> None:
+    both = local.lock_all(["{value!s}", "{value}"])(lambda value: held(local))
+    assert both([1, 2]) == ["1", "2", "[1, 2]"]
+    assert both(Region.EU) == ["Region.EU", "eu"]
+    assert both(7) == ["7"]
