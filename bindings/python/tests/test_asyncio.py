@@ -3,7 +3,6 @@
 import asyncio
 import gc
 import inspect
-import sys
 import threading
 import time
 import weakref
@@ -554,8 +553,26 @@ def test_each_async_method_looks_like_a_coroutine_function_also_to_a_mock() -> N
         if name.endswith("_async") and not name.startswith("_")
     ]
     assert {(fencelock, "connect_async"), (Lock, "acquire_async")} < set(methods)
-    # Up to Python 3.11, `inspect` only recognises an `async def`.
-    asked = inspect if sys.version_info >= (3, 12) else asyncio
-    assert [each for each in methods if not asked.iscoroutinefunction(getattr(*each))] == []
+    assert [each for each in methods if not inspect.iscoroutinefunction(getattr(*each))] == []
     for owner, name in methods:
         assert isinstance(getattr(mock.Mock(spec=owner), name), mock.AsyncMock), (owner, name)
+
+
+def test_g1_a_library_that_asks_inspect_awaits_an_acquire() -> None:
+    async def retry(call: Callable[[], Any]) -> Any:
+        """Decides as tenacity's ``AsyncRetrying`` does."""
+        return await call() if inspect.iscoroutinefunction(call) else call()
+
+    async def main() -> None:
+        with fencelock.connect("memory:") as client:
+            lock = client.lock("a")
+            for acquire in lock.acquire_async, lock.try_acquire_async:
+                await retry(acquire)
+                assert lock.held
+                await retry(lock.release_async)
+                assert not lock.locked()
+        fake = mock.create_autospec(Lock, instance=True)
+        await fake.acquire_async(timeout=1)
+        await fake.release_async()
+
+    run(main)
