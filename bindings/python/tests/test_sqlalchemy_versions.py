@@ -97,6 +97,18 @@ def test_g11_autocommit_and_an_ended_transaction_are_refused(client: Client, eng
     assert stock(engine) == 100
 
 
+def test_g11_a_close_that_drops_a_later_delete_is_no_success(client: Client, engine: Any) -> None:
+    async def main() -> None:
+        url = engine.url.set(drivername=f"{engine.name}+{ASYNC_DRIVERS[engine.name]}")
+        session = AsyncSession(create_async_engine(url, poolclass=NullPool))
+        async with client.lock("a").transaction(session), session:
+            await session.commit()
+            await session.delete(await session.get(Product, 1))
+
+    with pytest.raises(Unfenced):
+        asyncio.run(main())
+
+
 def test_g11_asynchronous_targets_are_fenced_and_refreshed(client: Client, engine: Any) -> None:
     async def main() -> None:
         url = engine.url.set(drivername=f"{engine.name}+{ASYNC_DRIVERS[engine.name]}")
