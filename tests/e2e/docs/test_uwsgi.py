@@ -81,6 +81,13 @@ def test_g13_a_worker_takes_a_lock_at_its_exit(
     assert service.state("flush") == "free"
 
 
+def test_g13_a_worker_locks_at_its_exit_in_a_loop_that_has_locked_before(service: Service) -> None:
+    code = "loop = asyncio.new_event_loop(); run = lambda: loop.run_until_complete(flush_async())"
+    Uwsgi(service, "--lazy-apps", code, "run(); atexit.register(run)").wait_until_idle()
+    service.stop_servers()
+    assert (len(service.events("flushed")), service.state("flush")) == (2, "free")
+
+
 def test_g13_a_worker_whose_master_has_connected_takes_its_first_lock_at_its_exit(
     service: Service,
 ) -> None:
