@@ -81,11 +81,16 @@ mod _native {
         });
     }
 
-    /// Releases all leases, ends all waits and rejects new work, for the exit of the process.
+    /// Ends all waits and rejects new work, for the exit of the process. With `force`, it also
+    /// releases all leases.
     #[pyfunction]
-    fn close_all(py: Python<'_>) {
+    fn close_all(py: Python<'_>, force: bool) {
         interpreter::detach(py, || {
-            runtime::close_all();
+            if force {
+                runtime::close_all();
+            } else {
+                runtime::close_all_but_leases();
+            }
             log::finish(LOG_FLUSH_TIMEOUT);
         });
     }

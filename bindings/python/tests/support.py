@@ -16,6 +16,12 @@ MAX_LATENESS = 1.9
 """Seconds by which a busy machine may be late. A request to a silent server takes longer."""
 QUICK = os.environ.get("FENCELOCK_TEST_TIER", "quick") == "quick"
 """True if only the quick tier runs. Its tests must pass even if a process stalls for seconds."""
+ENDED_DAEMON = (
+    'fencelock ends a daemon thread, because the process is exiting: lock "a": the wait was '
+    "cancelled. If an `atexit` function waits for that thread, register it after importing "
+    "fencelock\n"
+)
+"""The standard error of a program whose exit waits for a thread that never gets its lock."""
 
 
 def wait_until(condition: Callable[[], object], limit: float = HANG_TIMEOUT) -> None:

@@ -8,7 +8,7 @@ import time
 import pytest
 
 import fencelock
-from support import HANG_TIMEOUT, Program, wait_until
+from support import ENDED_DAEMON, HANG_TIMEOUT, Program, wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -199,12 +199,80 @@ def test_g13_the_exit_releases_last(shared_url: str, name: str, case: str) -> No
         client.lock(name).acquire(timeout=HANG_TIMEOUT).release()
 
 
-def test_g13_an_exit_function_can_drain_threads_that_wait(shared_url: str, name: str) -> None:
-    code = """
-import atexit, queue, sys, threading, time
+DAEMON_IN_A_CHILD = """
+import multiprocessing, sys, threading
 import fencelock
+client, name = fencelock.connect(sys.argv[1]), sys.argv[2]
+
+def daemon(target):
+    threading.Thread(target=target, daemon=True).start()
+
+def work(entered):
+    with client.lock(name, ttl=600):
+        entered.set()
+        threading.Event().wait()
+
+def locking():
+    entered = threading.Event()
+    daemon(lambda: work(entered))
+    entered.wait()
+    daemon(client.lock(name + "/taken").acquire)
+    while not client.inspect(name + "/taken").queue:
+        pass
+
+def idle():
+    global lease
+    daemon(threading.Event().wait)
+    lease = client.lock(name, ttl=600).acquire()
+
+multiprocessing.get_context("fork").Process(target=globals()[sys.argv[3]]).start()
+"""
+
+
+def test_g13_a_forked_child_leaves_the_lease_of_a_daemon_thread_but_ends_its_waits(
+    redis_url: str, name: str
+) -> None:
+    with fencelock.connect(redis_url) as client, client.lock(name + "/taken"):
+        with Program(DAEMON_IN_A_CHILD, redis_url, name, "locking") as program:
+            _, errors = program.process.communicate(timeout=HANG_TIMEOUT)
+        assert client.inspect(name).state == "held"
+        assert "closed while it holds locks" in errors
+        assert not client.inspect(name + "/taken").queue
+        client.force_release(name)
+
+
+def test_g13_a_forked_child_releases_next_to_a_daemon_thread_without_locks(
+    redis_url: str, name: str
+) -> None:
+    with Program(DAEMON_IN_A_CHILD, redis_url, name, "idle") as program:
+        assert program.process.wait(HANG_TIMEOUT) == 0
+    with fencelock.connect(redis_url) as client:
+        client.lock(name).acquire(timeout=HANG_TIMEOUT).release()
+
+
+def test_g13_an_early_exit_function_finds_out_that_a_wait_has_given_up() -> None:
+    code = """
+import atexit, threading
+atexit.register(lambda: worker.join())
+import fencelock
+lock = fencelock.connect("memory:").lock("a")
+lease = lock.acquire()
+(worker := threading.Thread(target=lock.acquire, daemon=True)).start()
+"""
+    with Program(code) as program:
+        program.end(errors=ENDED_DAEMON)
+
+
+@pytest.mark.parametrize("imports", ["import fencelock", ""], ids=["after import", "before import"])
+def test_g13_an_exit_function_can_drain_threads_that_wait(
+    shared_url: str, name: str, imports: str
+) -> None:
+    code = f"""
+import atexit, queue, sys, threading, time
+{imports}
 jobs = queue.Queue()
 atexit.register(jobs.join)
+import fencelock
 lock = fencelock.connect(sys.argv[1]).lock(sys.argv[2])
 
 def work():

@@ -2,7 +2,7 @@
 
 import pytest
 
-from support import Program
+from support import ENDED_DAEMON, Program
 
 pytestmark = pytest.mark.slow
 
@@ -78,7 +78,8 @@ CASES = {
 @pytest.mark.parametrize("case", CASES)
 def test_g7_exit_is_clean_while_native_code_calls_python(case: str) -> None:
     with Program(PRELUDE + CASES[case] + "\ninside.wait()") as program:
-        assert program.end() == "survived"
+        errors = ENDED_DAEMON if case == "a handler of a daemon thread" else ""
+        assert program.end(errors=errors) == "survived"
 
 
 # `logging` only waits for the first handler. The second one then has the lock of `sys.stdout`.
