@@ -3,6 +3,7 @@ package dev.fencelock;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import io.opentelemetry.api.trace.Span;
 import java.io.File;
 import java.io.InputStream;
 import java.io.OutputStream;
@@ -39,7 +40,8 @@ class JarTest {
                 public static void main(String[] arguments) {
                     try (Fencelock client = Fencelock.connect("memory:");
                             RustLock lock = client.lock("a").acquire(Duration.ofSeconds(5))) {
-                        System.out.println("held: " + lock.isHeld());
+                        LockInfo info = client.inspect("a");
+                        System.out.println("held: " + (lock.isHeld() && info.toString().contains("HELD")));
                     }
                 }
             }
@@ -73,6 +75,13 @@ class JarTest {
     @Test
     void loadsFromTheClassPath() throws Exception {
         assertRuns(project + File.pathSeparator + JAR, "Main");
+    }
+
+    @Test
+    void worksWithOpenTelemetrysApiButWithoutItsContext() throws Exception {
+        Path api = Path.of(
+                Span.class.getProtectionDomain().getCodeSource().getLocation().toURI());
+        assertRuns(project + File.pathSeparator + JAR + File.pathSeparator + api, "Main");
     }
 
     @Test
