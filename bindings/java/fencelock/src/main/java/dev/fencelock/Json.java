@@ -90,7 +90,8 @@ final class Json {
         }
         Object[] values = new Object[parameters.length];
         for (int i = 0; i < parameters.length; i++) {
-            values[i] = convert(fields.get(fieldName(parameters[i])), parameters[i].getParameterizedType());
+            Object field = fields.get(fieldName(parameters[i].getName(), parameters[i].getType()));
+            values[i] = convert(field, parameters[i].getParameterizedType());
         }
         try {
             return constructor.newInstance(values);
@@ -103,12 +104,23 @@ final class Json {
         }
     }
 
-    private static String fieldName(Parameter parameter) {
+    /** Returns the milliseconds of a duration, and any other value unchanged. */
+    static Object toPlainValue(Object value) {
+        if (!(value instanceof Duration)) {
+            return value;
+        }
+        Duration duration = (Duration) value;
+        int nanos = duration.getNano() % 1_000_000;
+        BigDecimal millis = BigDecimal.valueOf(duration.toMillis());
+        return nanos == 0 ? millis : millis.add(BigDecimal.valueOf(nanos, 6).stripTrailingZeros());
+    }
+
+    static String fieldName(String javaName, Class<?> type) {
         StringBuilder name = new StringBuilder();
-        for (char c : parameter.getName().toCharArray()) {
+        for (char c : javaName.toCharArray()) {
             name.append(Character.isUpperCase(c) ? "_" : "").append(Character.toLowerCase(c));
         }
-        return name.append(parameter.getType() == Duration.class ? "_ms" : "").toString();
+        return name.append(type == Duration.class ? "_ms" : "").toString();
     }
 
     private Object parseValue() {

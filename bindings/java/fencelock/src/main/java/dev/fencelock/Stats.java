@@ -105,6 +105,11 @@ public final class Stats extends Value {
             this.buckets = buckets;
         }
 
+        @Override
+        Object toJson() {
+            return buckets;
+        }
+
         /** {@return the buckets, in ascending order} */
         public List<Bucket> buckets() {
             return buckets;
