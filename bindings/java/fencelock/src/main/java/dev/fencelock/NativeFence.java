@@ -40,6 +40,11 @@ public final class NativeFence implements AutoCloseable {
         return new NativeFence(held.tokens().keySet(), held.lease().handle(), true, options);
     }
 
+    /** Rewords a message that Spring would take for an HTTP client that has left. */
+    public static String reword(String message) {
+        return Errors.reword(message);
+    }
+
     public static String createTable(String database) {
         byte[] dialect = Arguments.utf8(database, "database");
         return text((callId, out) -> Native.fenceTable(dialect, out));

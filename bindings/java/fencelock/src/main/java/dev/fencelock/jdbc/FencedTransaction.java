@@ -77,7 +77,7 @@ public final class FencedTransaction {
             }
         } catch (FencelockException error) {
             if (lastError != null && error.getCause() == null) {
-                error.initCause(lastError);
+                error.initCause(SqlErrors.unmistakable(lastError));
             }
             throw error;
         }

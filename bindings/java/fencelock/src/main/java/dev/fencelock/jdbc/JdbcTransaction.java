@@ -66,7 +66,11 @@ public final class JdbcTransaction {
         if (outer != null) {
             return outer.runNested(fence, source, body);
         }
-        return fence.<T, E>run(acquired -> new JdbcTransaction(source).runOutermost(acquired, body));
+        try {
+            return fence.<T, E>run(acquired -> new JdbcTransaction(source).runOutermost(acquired, body));
+        } catch (SQLException error) {
+            throw SqlErrors.unmistakable(error);
+        }
     }
 
     private <T, E extends Exception> T runOutermost(Fence fence, TransactionBody<T, E> body) throws E, SQLException {
