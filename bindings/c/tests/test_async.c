@@ -1,7 +1,10 @@
 /* Acquiring without blocking a thread: callbacks and cancellation. */
 #include <pthread.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
+#include <sys/resource.h>
+#include <unistd.h>
 
 #include "support.h"
 
@@ -237,6 +240,52 @@ static void a_busy_callback_stops_no_renewal(const void *backend) {
     fixture_teardown(&fixture);
 }
 
+static pthread_barrier_t all_callbacks;
+
+static void meeting_callback(fencelock_code code, fencelock_lease *lease, fencelock_error *err, void *data) {
+    pthread_barrier_wait(&all_callbacks);
+    store_result(code, lease, err, data);
+}
+
+/* Root ignores the limit on threads, so this leaves too little address space for another stack. */
+static struct rlimit forbid_threads(void) {
+    unsigned long pages;
+    FILE *sizes = fopen("/proc/self/statm", "r");
+    CHECK(sizes != NULL && fscanf(sizes, "%lu", &pages) == 1);
+    fclose(sizes);
+    struct rlimit before;
+    CHECK(getrlimit(RLIMIT_AS, &before) == 0);
+    struct rlimit tight = {pages * (rlim_t)sysconf(_SC_PAGESIZE) + (256 << 20), before.rlim_max};
+    CHECK(setrlimit(RLIMIT_AS, &tight) == 0);
+    return before;
+}
+
+/* The callbacks wait for each other, and the shortage outlasts the ttl of their leases. */
+static void g4_callbacks_and_leases_survive_a_shortage_of_threads(const void *unused) {
+    (void)unused;
+    setenv("RUST_MIN_STACK", "536870912", 1);
+    struct fixture fixture;
+    fixture_setup(&fixture, "redis");
+    fencelock_client *client = must_connect(fixture.url);
+    fencelock_lock *locks[] = {new_lock_with_ttl(client, "a", 6000, true), new_lock_with_ttl(client, "b", 6000, true)};
+    struct result results[] = {RESULT_INIT, RESULT_INIT};
+    pthread_barrier_init(&all_callbacks, NULL, 2);
+    struct rlimit before = forbid_threads();
+    for (int i = 0; i < 2; i++)
+        CHECK_OK(fencelock_acquire_async(locks[i], -1, meeting_callback, &results[i], NULL, &err));
+    sleep_ms(7000);
+    CHECK_EQ(results[0].calls, 0);
+    CHECK(setrlimit(RLIMIT_AS, &before) == 0);
+    for (int i = 0; i < 2; i++) {
+        CHECK_EQ(wait_for_result(&results[i]), FENCELOCK_OK);
+        CHECK_OK(fencelock_release(results[i].lease, &err));
+        fencelock_lease_free(results[i].lease);
+        fencelock_lock_free(locks[i]);
+    }
+    fencelock_client_free(client);
+    fixture_teardown(&fixture);
+}
+
 void define_async_tests(void) {
     TEST_EACH_BACKEND(QUICK, async, a_callback_is_called_once_with_the_outcome);
     TEST_EACH_BACKEND(QUICK, async, g7_a_cancelled_wait_leaves_nothing);
@@ -244,4 +293,5 @@ void define_async_tests(void) {
     TEST_EACH_BACKEND(QUICK, async, g7_closing_ends_waits_through_their_callbacks);
     TEST_EACH_BACKEND(QUICK, async, a_callback_may_call_the_library);
     TEST_EACH_BACKEND(SLOW, async, a_busy_callback_stops_no_renewal);
+    TEST(SLOW, async, g4_callbacks_and_leases_survive_a_shortage_of_threads);
 }

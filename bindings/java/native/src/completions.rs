@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::{Condvar, Mutex, PoisonError};
+use std::time::Duration;
 
 use fencelock_shared::log::Severity;
 use jni::EnvUnowned;
@@ -40,20 +41,26 @@ extern "system" fn Java_dev_fencelock_Native_logCount(_: EnvUnowned<'_>, _: JCla
 }
 
 /// Waits for results and writes as many as fit. Each one has three numbers in `numbers`, and its
-/// details.
+/// details. A `timeout_ms` of 0 means no limit.
 #[unsafe(no_mangle)]
 extern "system" fn Java_dev_fencelock_Native_take<'l>(
     mut env: EnvUnowned<'l>,
     _: JClass<'l>,
     numbers: JLongArray<'l>,
     details: JObjectArray<'l, JByteArray<'l>>,
+    timeout_ms: jlong,
 ) -> jint {
     env.with_env(|env| {
         let capacity = details.len(env)?;
-        let mut queue = QUEUE.lock().unwrap_or_else(PoisonError::into_inner);
-        while queue.is_empty() {
-            queue = NOT_EMPTY.wait(queue).unwrap_or_else(PoisonError::into_inner);
-        }
+        let queue = QUEUE.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_empty = |queue: &mut VecDeque<_>| queue.is_empty();
+        let mut queue = if timeout_ms == 0 {
+            NOT_EMPTY.wait_while(queue, is_empty).unwrap_or_else(PoisonError::into_inner)
+        } else {
+            let timeout = Duration::from_millis(timeout_ms.unsigned_abs());
+            let waited = NOT_EMPTY.wait_timeout_while(queue, timeout, is_empty);
+            waited.unwrap_or_else(PoisonError::into_inner).0
+        };
         let count = queue.len().min(capacity);
         let taken: Vec<_> = queue.drain(..count).collect();
         drop(queue);

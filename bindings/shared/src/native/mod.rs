@@ -1,8 +1,10 @@
 //! The parts for bindings that run in a process with threads.
 
+pub(crate) mod callbacks;
 pub mod clients;
 pub mod exit;
 pub mod handles;
+pub mod jvm;
 pub mod log;
 pub mod operation;
 pub mod panic;

@@ -18,6 +18,7 @@ import java.util.List;
 import java.util.Locale;
 import java.util.Set;
 import java.util.StringJoiner;
+import java.util.regex.Pattern;
 
 /** Loads the native library: from the library path, or else from the jar. */
 final class NativeLoader {
@@ -60,8 +61,10 @@ final class NativeLoader {
                 problems.add(folder + " (" + e.getMessage() + ")");
             }
         }
+        // Each attempt has another random name, which would make one cause look like many in a log.
+        String reasons = problems.toString().replaceAll("\\d+" + Pattern.quote(COPY_SUFFIX), "N" + COPY_SUFFIX);
         throw new UnsatisfiedLinkError(
-                "fencelock can't load its native library from " + problems + ". Set the system property"
+                "fencelock can't load its native library from " + reasons + ". Set the system property"
                         + " fencelock.tmpdir to a writable folder that allows execution. Or extract"
                         + " dev/fencelock/" + RESOURCE + " from the jar to a folder on java.library.path");
     }
@@ -123,6 +126,9 @@ final class NativeLoader {
         // `Files.copy` would replace the private file with one that has the default permissions.
         try (InputStream from = NativeLoader.class.getResourceAsStream(RESOURCE);
                 OutputStream to = Files.newOutputStream(file.toPath(), StandardOpenOption.WRITE)) {
+            if (from == null) {
+                throw new IOException("the jar can't be opened, perhaps for lack of a file descriptor");
+            }
             byte[] buffer = new byte[1 << 16];
             for (int count = from.read(buffer); count >= 0; count = from.read(buffer)) {
                 to.write(buffer, 0, count);

@@ -36,6 +36,14 @@ class ShutdownHooksTest {
                     acquire.run();
                     System.out.println(new long[100_000_000].length);
                 }
+                case "out-of-memory-in-hook" -> {
+                    acquire.run();
+                    Thread main = Thread.currentThread();
+                    runtime.addShutdownHook(new Thread(() -> {
+                        renewAfterOtherHooks(main);
+                        System.out.println(new long[100_000_000].length);
+                    }));
+                }
                 case "halt" -> {
                     acquire.run();
                     runtime.halt(EXIT_CODE);
@@ -81,8 +89,8 @@ class ShutdownHooksTest {
     }
 
     @ParameterizedTest
-    @ValueSource(strings = {"out-of-memory", "halt"})
-    void g13AnExitWithoutHooksReleasesNothing(String ending) throws Exception {
+    @ValueSource(strings = {"out-of-memory", "out-of-memory-in-hook", "halt"})
+    void g13AnExitThatSkipsHooksReleasesNothing(String ending) throws Exception {
         String url = Support.url("redis", directory);
         try (Support.Program jvm = start(url, ending, "-Xmx64m", "-XX:+ExitOnOutOfMemoryError")) {
             jvm.end(EXIT_CODE);

@@ -2,13 +2,40 @@ package dev.fencelock.kotlin
 
 import com.sun.jna.Platform
 import java.io.File
+import java.io.FileInputStream
 import java.io.IOException
 import java.nio.file.Files
 import java.nio.file.attribute.PosixFilePermission.GROUP_WRITE
 import java.nio.file.attribute.PosixFilePermission.OTHERS_WRITE
+import java.util.concurrent.Semaphore
+import kotlin.concurrent.thread
 
 /** JNA copies its own native library and fencelock's into the folder that this property names. */
 private const val JNA_FOLDER = "jna.tmpdir"
+
+/** JNA opens jars and files while it loads, runs `ldconfig`, and starts a thread. */
+private const val DESCRIPTORS_TO_LOAD = 16
+private const val THREADS_TO_LOAD = 3
+
+/**
+ * Throws if the process is short of file descriptors or threads. JNA loads in class initializers,
+ * which the JVM never runs again after a failure, so a brief shortage would break JNA for good.
+ */
+internal fun requireRoomToLoad() {
+    // A system without this file has no native library either, and a later error says so.
+    val file = File("/dev/null").takeIf(File::exists) ?: return
+    val streams = mutableListOf<FileInputStream>()
+    val end = Semaphore(0)
+    try {
+        repeat(DESCRIPTORS_TO_LOAD) { streams += FileInputStream(file) }
+        repeat(THREADS_TO_LOAD) { thread(isDaemon = true, name = "fencelock-probe") { end.acquireUninterruptibly() } }
+    } catch (shortage: IOException) {
+        throw UnsatisfiedLinkError("fencelock can't load its native library now, because it can't open a file: $shortage")
+    } finally {
+        end.release(THREADS_TO_LOAD)
+        streams.forEach(FileInputStream::close)
+    }
+}
 
 /**
  * Runs the first native call, for which JNA gets a private folder that allows execution. Returns an

@@ -35,6 +35,16 @@ class ShutdownHooksTest {
                     acquire()
                     println(LongArray(100_000_000).size)
                 }
+                "out-of-memory-in-hook" -> {
+                    acquire()
+                    val main = Thread.currentThread()
+                    runtime.addShutdownHook(
+                        thread(start = false) {
+                            renewAfterOtherHooks(main)
+                            println(LongArray(100_000_000).size)
+                        },
+                    )
+                }
                 "halt" -> {
                     acquire()
                     runtime.halt(EXIT_CODE)
@@ -79,7 +89,7 @@ class ShutdownHooksTest {
     }
 
     @ParameterizedTest
-    @CsvSource("out-of-memory, HELD", "halt, HELD", "last-hook, FREE", "first-use-in-hook, FREE")
+    @CsvSource("out-of-memory, HELD", "out-of-memory-in-hook, HELD", "halt, HELD", "last-hook, FREE", "first-use-in-hook, FREE")
     fun g13TheExitOnlyReleasesAfterTheLastHook(ending: String, expected: LockInfo.State) = test {
         val url = url("redis", directory)
         Program(javaCommand(Main::class.java, "-XX:+ExitOnOutOfMemoryError") + url + ending).use { it.end(EXIT_CODE) }
