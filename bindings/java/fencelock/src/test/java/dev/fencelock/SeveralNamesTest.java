@@ -133,12 +133,15 @@ class SeveralNamesTest extends TwoClients {
         try (RustLock held = all.acquire()) {
             // As after a call that failed, or that ended another holder's lease.
             client.holdRegistry.noteForcedRelease("b");
-            Thread.sleep(500);
-            Duration before = held.remaining();
-            try (RustLock nested = all.acquire()) {
-                assertEquals(held.tokens(), nested.tokens());
-                assertTrue(nested.remaining().compareTo(before) <= 0);
-            }
+            // The core moves the end of a new lock of several names once, so one round may see that.
+            Support.awaitTrue(() -> {
+                Thread.sleep(200);
+                Duration before = held.remaining();
+                try (RustLock nested = all.acquire()) {
+                    assertEquals(held.tokens(), nested.tokens());
+                    return nested.remaining().compareTo(before) <= 0;
+                }
+            });
         }
     }
 }
