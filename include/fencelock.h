@@ -676,8 +676,8 @@ fencelock_code fencelock_lock_new(fencelock_client *client,
  * Creates a lock over several names, which are acquired together or not at all. No I/O.
  *
  * All clients acquire the names in sorted order, so two such locks never wait for each other. If
- * the lease of one name is lost, the others are released. fencelock_lease_token_of() returns the
- * token of each name.
+ * you lose one name, the others stay locked until your release or their deadline.
+ * fencelock_lease_token_of() returns the token of each name.
  *
  * @param client The client; it may be freed before the lock.
  * @param names UTF-8, copied.

@@ -202,8 +202,8 @@ export class Client implements AsyncDisposable, Disposable {
    * to each name.
    *
    * All clients acquire the names in sorted order, so two such locks never wait for each other.
-   * If the lease of one name is lost, the others are released. {@link Lease.tokens} has a token for
-   * each name.
+   * If you lose one name, the others stay locked until your release or their deadline.
+   * {@link Lease.tokens} has a token for each name.
    */
   lockAll(names: readonly string[], options?: LockOptions): Lock
 

@@ -17,8 +17,7 @@ pub(crate) struct BrokenGrants<'a> {
 impl<'a> BrokenGrants<'a> {
     pub(crate) fn new(client: &'a ClientInner, name: &Name) -> Self {
         let mut leases = client.registry.leases();
-        // A loss would hand the other names on, just before the program forces those too.
-        leases.retain(|held| held.waiter.name == *name && !held.is_one_of_several);
+        leases.retain(|held| held.waiter.name == *name);
         BrokenGrants { client, owners: leases.iter().map(|held| held.waiter.owner).collect() }
     }
 }

@@ -7,7 +7,6 @@ use futures_util::future::select_all;
 use super::client_inner::{ClientInner, ClientRef};
 use super::held_lease::{HeldLease, LeaseEnd, LeaseState};
 use super::loss::LossCause;
-use super::release::release_in_background;
 use crate::error::{Error, ErrorKind};
 use crate::runtime::clock::Instant;
 
@@ -38,9 +37,9 @@ impl LeaseSet {
         self.0.append(&mut other.0);
     }
 
-    /// Returns a lease that was lost, if there is one.
+    /// Returns a lease that was lost first, if there is one.
     pub(crate) fn find_lost(&self) -> Option<&HeldLease> {
-        self.0.iter().find(|held| held.is_lost()).map(|held| &**held)
+        self.0.iter().find(|held| held.is_lost() && !held.is_running_out()).map(|held| &**held)
     }
 
     /// Returns the error that explains the loss, if a lease was lost.
@@ -91,18 +90,14 @@ impl LeaseSet {
         if self.find_lost().is_some() { LeaseEnd::Lost } else { LeaseEnd::Released }
     }
 
-    /// Releases all leases as soon as one of them is lost. If that one keeps its lock, so do all.
-    pub(crate) fn release_all_on_loss(&self, client: &Arc<ClientInner>) {
+    /// Stops all renewals as soon as one lease is lost. The holder may still be working, so the other
+    /// names stay locked until it releases them, or until their deadlines.
+    pub(crate) fn run_out_after_loss(&self, client: &Arc<ClientInner>) {
         let (leases, client) = (self.clone(), ClientRef::new(client.clone()));
         client.engine.spawn(async move {
-            if leases.ended().await == LeaseEnd::Released {
-                return;
-            }
-            if leases.iter().any(|held| held.keeps_lock(Instant::now())) {
+            if leases.ended().await == LeaseEnd::Lost {
                 let still_held = leases.iter().filter(|held| held.is_held());
-                still_held.for_each(|held| client.registry.forget(held.waiter.owner));
-            } else {
-                leases.iter().for_each(|held| release_in_background(&client, held));
+                still_held.for_each(|held| client.registry.stop_renewing(held));
             }
         });
     }

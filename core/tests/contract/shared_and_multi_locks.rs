@@ -23,6 +23,8 @@ on_each_backend!(
     g1_several_names_are_held_together_or_not_at_all_slow,
     #[ignore = "slow: make test-core"]
     g2_a_lease_over_several_names_is_lost_with_the_first_of_them_slow,
+    g1_the_other_names_of_a_lost_lease_stay_locked_until_its_release,
+    g6_a_client_that_breaks_one_of_its_names_loses_that_lease_at_once,
     g4_a_stream_of_readers_does_not_starve_a_writer,
     #[ignore = "slow: make test-core"]
     g4_100_readers_behind_a_writer_are_granted_together_slow,
@@ -262,10 +264,34 @@ async fn g2_a_lease_over_several_names_is_lost_with_the_first_of_them_slow(fixtu
     assert!(client.force_release("b").await.unwrap());
     expect_soon("the loss", lease.lost()).await;
     assert!(lease.is_lost() && !lease.is_held());
-    assert!(lease.check().unwrap_err().to_string().contains("\"b\""));
-    // Other clients can take the other name, although the lease object still exists.
+    // The other name runs out, although the lease object still exists.
     drop(expect_soon("the other name", fixture.lock("a", TTL).await.acquire()).await.unwrap());
+    assert!(lease.check().unwrap_err().to_string().contains("\"b\""));
     assert_eq!(lease.release().await.unwrap_err().kind().code(), "LOST");
+}
+
+async fn g1_the_other_names_of_a_lost_lease_stay_locked_until_its_release(fixture: Fixture) {
+    let (client, admin) = (fixture.client().await, fixture.client().await);
+    let rival = fixture.lock("a", TTL).await;
+    for breaker in [&admin, &client] {
+        let lease = client.lock_all(["a", "b", "c"]).unwrap().acquire().await.unwrap();
+        assert!(breaker.force_release("b").await.unwrap());
+        assert_eq!(lease.renew().await.unwrap_err().kind().code(), "LOST");
+        assert_eq!(rival.acquire_timeout(ms(300)).await.unwrap_err().kind().code(), "TIMEOUT");
+        // An operator can still end each of them.
+        assert!(admin.force_release("c").await.unwrap());
+        assert_eq!(admin.inspect("c").await.unwrap().state, LockState::Free);
+        assert_eq!(lease.release().await.unwrap_err().kind().code(), "LOST");
+        // The name would only run out after 20 s or more.
+        rival.acquire_timeout(ms(15_000)).await.unwrap().release().await.unwrap();
+    }
+}
+
+async fn g6_a_client_that_breaks_one_of_its_names_loses_that_lease_at_once(fixture: Fixture) {
+    let client = fixture.client().await;
+    let lease = client.lock_all(["a", "b"]).unwrap().acquire().await.unwrap();
+    assert!(client.force_release("b").await.unwrap());
+    assert!(lease.is_lost());
 }
 
 async fn g5_locks_over_overlapping_names_never_deadlock_slow(fixture: Fixture) {

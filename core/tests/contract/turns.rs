@@ -126,7 +126,6 @@ async fn g7_close_releases_a_grant_between_two_callers(fixture: Fixture) {
 
 async fn g6_a_client_passes_on_no_grant_that_it_has_revoked(fixture: Fixture) {
     let client = fixture.client().await;
-    // The lease of several names isn't marked as lost, so only the end of its turn protects `next`.
     for lock in [unfair(&client), client.lock_all(["a", "b"]).unwrap()] {
         let first = lock.acquire().await.unwrap();
         let next = waiter(&unfair(&client));
