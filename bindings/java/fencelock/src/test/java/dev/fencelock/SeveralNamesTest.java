@@ -12,6 +12,7 @@ import java.util.Map;
 import java.util.Random;
 import java.util.TreeMap;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.TimeUnit;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.MethodSource;
@@ -126,22 +127,14 @@ class SeveralNamesTest extends TwoClients {
     }
 
     @Test
-    void aFixedLeaseThatSurvivesAForcedReleaseIsReenteredButNotExtended() throws Exception {
-        open("redis");
-        NamedLock all = client.lockAll(
-                NAMES, LockOptions.defaults().ttl(Duration.ofHours(1)).renew(false));
-        try (RustLock held = all.acquire()) {
-            // As after a call that failed, or that ended another holder's lease.
-            client.holdRegistry.noteForcedRelease("b");
-            // The core moves the end of a new lock of several names once, so one round may see that.
-            Support.awaitTrue(() -> {
-                Thread.sleep(200);
-                Duration before = held.remaining();
-                try (RustLock nested = all.acquire()) {
-                    assertEquals(held.tokens(), nested.tokens());
-                    return nested.remaining().compareTo(before) <= 0;
-                }
-            });
-        }
+    void g1TheOtherNamesOfALostLeaseStayLockedUntilItsThreadAsksAgain() throws Exception {
+        open("memory");
+        NamedLock all = client.lockAll(NAMES, LockOptions.defaults().ttl(Duration.ofHours(1)));
+        all.lock();
+        assertTrue(client.forceRelease("b"));
+        assertFalse(other.lock("a").tryLock(200, TimeUnit.MILLISECONDS));
+        assertTrue(all.tryLock(60, TimeUnit.SECONDS));
+        all.unlock();
+        assertThrows(LockLostException.class, all::unlock);
     }
 }
