@@ -102,6 +102,11 @@ impl Client {
         self.0.engine()?.block_on(self.0.force_release(name))
     }
 
+    /// As [`crate::Client::force_release_lease`].
+    pub fn force_release_lease(&self, name: &str, token: impl Into<u64>) -> Result<bool> {
+        self.0.engine()?.block_on(self.0.force_release_lease(name, token.into()))
+    }
+
     /// As [`crate::Client::is_closed`].
     pub fn is_closed(&self) -> bool {
         self.0.is_closed()

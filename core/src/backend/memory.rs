@@ -154,6 +154,13 @@ impl Backend for MemoryBackend {
         ready_reply(self.namespace().update_record(name, |record, env| record.force_release(env)))
     }
 
+    fn force_release_lease(&self, name: &Name, token: Token) -> ReplyFuture<bool> {
+        ready_reply(
+            self.namespace()
+                .update_record(name, |record, env| record.force_release_lease(token, env)),
+        )
+    }
+
     fn guarantees(&self) -> ReplyFuture<Vec<Guarantee>> {
         let text = "These locks exclude only the threads and tasks of this process.";
         ready_reply(vec![Guarantee::new("reach", Safety::Safe, text)])

@@ -4,6 +4,7 @@ use super::client_inner::ClientInner;
 use crate::backend::EventSink;
 use crate::name::Name;
 use crate::protocol::owner::OwnerId;
+use crate::token::Token;
 
 /// The grants that a client had before its forced release. Dropping this value revokes them.
 ///
@@ -15,9 +16,10 @@ pub(crate) struct BrokenGrants<'a> {
 }
 
 impl<'a> BrokenGrants<'a> {
-    pub(crate) fn new(client: &'a ClientInner, name: &Name) -> Self {
+    /// Collects the grants of a name, or only the one that the backend knows by `token`.
+    pub(crate) fn new(client: &'a ClientInner, name: &Name, token: Option<Token>) -> Self {
         let mut leases = client.registry.leases();
-        leases.retain(|held| held.waiter.name == *name);
+        leases.retain(|held| held.waiter.name == *name && token.is_none_or(|it| held.token == it));
         BrokenGrants { client, owners: leases.iter().map(|held| held.waiter.owner).collect() }
     }
 }

@@ -234,6 +234,20 @@ impl LockRecord {
         !revoked.is_empty()
     }
 
+    /// Ends the lease with this token. Returns false if it has ended, even if its cooldown hasn't.
+    pub(crate) fn force_release_lease(
+        &mut self,
+        token: Token,
+        env: &mut impl LockRecordContext,
+    ) -> bool {
+        let is_target = |h: &Holder| h.token == token && !h.is_in_cooldown() && h.is_active(env);
+        let Some(index) = self.holders.iter().position(is_target) else { return false };
+        env.on_revoked(&self.holders.remove(index).owner);
+        self.remove_expired(None, env);
+        self.grant_to_waiters(None, true, env);
+        true
+    }
+
     pub(crate) fn info(&self, name: &Name, env: &mut impl LockRecordContext) -> LockInfo {
         let now = env.now();
         let mut holders = Vec::new();

@@ -192,7 +192,15 @@ impl Runner {
                 }
             }
             "force_release" => {
-                let ended = self.client(step)?.force_release(text(step, "name")?).await?;
+                let (client, name) = (self.client(step)?, text(step, "name")?);
+                let token = match step.get("token") {
+                    Some(Value::String(lease)) => Some(find(&self.tokens, lease)?.get()),
+                    number => number.and_then(Value::as_u64),
+                };
+                let ended = match token {
+                    Some(token) => client.force_release_lease(name, token).await?,
+                    None => client.force_release(name).await?,
+                };
                 if !step.contains_key("error") {
                     expect(step, ended)?;
                 }

@@ -14,9 +14,29 @@ on_each_backend!(
     g6_the_holder_notices_a_forced_release_slow,
     g6_a_forced_release_ends_the_clients_own_lease_and_spares_the_next,
     g6_a_cancelled_forced_release_ends_the_clients_own_lease,
+    g6_a_token_ends_its_lease_and_spares_the_next,
     g6_inspect_shows_holder_and_queue,
     g6_list_shows_the_held_locks,
 );
+
+async fn g6_a_token_ends_its_lease_and_spares_the_next(fixture: Fixture) {
+    let (client, admin) = (fixture.client().await, fixture.client().await);
+    let stuck = lock(&client, "a", ms(30_000)).acquire().await.unwrap();
+    let token = admin.inspect("a").await.unwrap().token.unwrap();
+    let next = spawn_waiter(&admin, &lock(&admin, "a", ms(30_000))).await;
+    for wrong in [1, token.get() + 1, u64::MAX] {
+        assert!(!admin.force_release_lease("a", wrong).await.unwrap(), "{wrong}");
+    }
+    let error = admin.force_release_lease("a", 0_u64).await.unwrap_err();
+    assert_eq!(error.kind().code(), "INVALID_ARGUMENT");
+    stuck.renew().await.unwrap();
+    assert!(admin.force_release_lease("a", token).await.unwrap());
+    let next = expect_soon("the handover", next).await.unwrap();
+    assert!(!admin.force_release_lease("a", token).await.unwrap());
+    assert_eq!(stuck.renew().await.unwrap_err().kind().code(), "LOST");
+    next.renew().await.unwrap();
+    next.release().await.unwrap();
+}
 
 async fn g6_a_late_owner_does_not_disturb_the_next_one_slow(fixture: Fixture) {
     let client = fixture.client().await;

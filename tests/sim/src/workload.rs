@@ -193,7 +193,11 @@ async fn run_thread(world: Rc<World>, client: Client, work: Work) {
         if is_storm && plan.faults.contains(&Fault::ForceRelease) && chance(0.1) {
             let name = pick(plan.names);
             let _amnesty = Amnesty::begin(&world, Some(name));
-            let result = client.force_release(name).await;
+            let result = if chance(0.5) {
+                client.force_release(name).await
+            } else {
+                force_one_release(&client, name).await
+            };
             trace!(world, "{:?} forced a release: {result:?}", Process::current());
         }
         let (id, lock) = new_call(&world, &client, work);
@@ -372,4 +376,14 @@ async fn hold(world: &World, id: usize, lease: &Lease) {
             None => {}
         }
     }
+}
+
+/// Ends one of the leases that `inspect` shows.
+async fn force_one_release(client: &Client, name: &str) -> fencelock::Result<bool> {
+    let holders = client.inspect(name).await?.holders;
+    let tokens: Vec<_> = holders.iter().filter_map(|holder| holder.token).collect();
+    if tokens.is_empty() {
+        return Ok(false);
+    }
+    client.force_release_lease(name, pick(&tokens)).await
 }

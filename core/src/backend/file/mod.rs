@@ -214,6 +214,10 @@ impl Backend for FileBackend {
         self.update(name, |record, env| record.force_release(env))
     }
 
+    fn force_release_lease(&self, name: &Name, token: Token) -> ReplyFuture<bool> {
+        self.update(name, move |record, env| record.force_release_lease(token, env))
+    }
+
     fn guarantees(&self) -> ReplyFuture<Vec<Guarantee>> {
         let text = "These locks exclude only the processes of this machine.";
         Box::pin(std::future::ready(Ok(vec![Guarantee::new("reach", Safety::Safe, text)])))

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::{TryFutureExt, TryStreamExt};
-use mongodb::bson::{Bson, DateTime, Document, RawDocumentBuf, rawdoc};
+use mongodb::bson::{Bson, DateTime, Document, RawArrayBuf, RawDocumentBuf, doc, rawdoc};
 
 use super::document::{self, SCHEMA_VERSION};
 use super::error::RequestError;
@@ -113,7 +113,28 @@ impl MongoDbInner {
             "v": SCHEMA_VERSION,
             "$expr": { "$anyElementTrue": is_revoked },
         };
-        let pipeline = pipeline::force_release(self.client, newest);
+        self.revoke(filter, pipeline::force_release(self.client, newest)).await
+    }
+
+    pub(super) async fn force_release_lease(&self, name: &Name, token: Token) -> Result<bool> {
+        let holders = self.inspect(name).await?.holders;
+        let Some(holder) = holders.iter().find(|holder| holder.token == Some(token)) else {
+            return Ok(false);
+        };
+        // A cooldown has another key, so the filter never matches it.
+        let (lease, token) = (format!("h.o{}", holder.owner), token.get() as i64);
+        let filter = doc! {
+            "_id": name.as_str(),
+            "v": SCHEMA_VERSION,
+            format!("{lease}.t"): token,
+            "$expr": { "$gt": [format!("${lease}.u"), "$$NOW"] },
+        };
+        let pipeline = pipeline::force_release_lease(self.client, token);
+        self.revoke(pipeline::to_raw_document(&filter), pipeline).await
+    }
+
+    /// Runs a pipeline that revokes leases. Returns false if the filter doesn't match.
+    async fn revoke(&self, filter: RawDocumentBuf, pipeline: RawArrayBuf) -> Result<bool> {
         let fields = rawdoc! { "_id": 1 };
         let update =
             self.store.find_and_modify(filter, pipeline, false, fields, self.request_timeout);

@@ -138,6 +138,17 @@ pub(super) fn force_release(client: ClientId, max_token: i64) -> RawArrayBuf {
     )
 }
 
+/// Returns the pipeline that revokes the lease with this token, and records it as lost. Another
+/// lease may be in its cooldown, so the pipeline wakes the first waiter as a release does.
+pub(super) fn force_release_lease(client: ClientId, token: i64) -> RawArrayBuf {
+    static TEMPLATE: ForkSafeLazy<PipelineTemplate> =
+        ForkSafeLazy::new(|| PipelineTemplate::new([], [cooldown::wake_stage()]));
+    TEMPLATE.with_parameters(rawdoc! {
+        "_owner": OwnerId::random().to_string(), "_key": "", "_client": client.to_string(),
+        "_holds": true, "_changed": true, "_revoke_up_to": 0_i64, "_revoke_only": token,
+    })
+}
+
 /// Returns an owner's key in the holders (`h`) and the queue (`q`). The `o` prefix keeps MongoDB
 /// from reading an all-digit id as an array index.
 pub(super) fn owner_key(owner: OwnerId) -> String {
@@ -186,6 +197,7 @@ fn drop_expired_leases_stages() -> [Document; 3] {
     let is_expired = doc! { "$or": [
         { "$lte": ["$$h.v.u", "$$NOW"] },
         { "$lte": ["$$h.v.t", "$_revoke_up_to"] },
+        { "$eq": ["$$h.v.t", "$_revoke_only"] },
     ] };
     let unclaimed = doc! { "$filter": { "input": "$_expired", "as": "h", "cond": { "$and": [
         { "$eq": ["$$h.v.k", "hand"] },
@@ -448,11 +460,11 @@ fn add_tombstone_stage() -> Document {
 /// nothing changed, the document stays identical, so the server skips the write.
 fn save_state_stages() -> [Document; 3] {
     #[rustfmt::skip]
-    const TEMPORARY_FIELDS: [&str; 28] = [
+    const TEMPORARY_FIELDS: [&str; 29] = [
         "_owner", "_key", "_client", "_ttl", "_limit", "_meta", "_poll", "_try", "_tombstone",
         "_cooldown", "_revoke_up_to", "_holders", "_queue", "_expired", "_holds", "_queued",
         "_gone", "_live", "_count", "_min_limit", "_token", "_admitted", "_granted", "_changed",
-        "_receipt", "_window", "_rejected", "_least_window",
+        "_receipt", "_window", "_rejected", "_least_window", "_revoke_only",
     ];
     let changed = |value: Bson, field: &str| doc! { "$cond": ["$_changed", value, field] };
     let first = |waiters: Bson, then: Document| {

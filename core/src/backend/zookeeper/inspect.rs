@@ -19,6 +19,7 @@ use crate::error::{Error, Result};
 use crate::name::Name;
 use crate::options::LockOptions;
 use crate::protocol::messages::reported_limit;
+use crate::token::Token;
 
 /// The maximum number of waiters shown for one lock.
 const MAX_SHOWN_WAITERS: usize = 1000;
@@ -131,6 +132,30 @@ impl ZooKeeperInner {
         Err(Error::unavailable(
             "the lock changed hands meanwhile, so nothing was released; inspect it again",
         ))
+    }
+
+    /// Deletes the holder's node that has this token. A node keeps its token, and no later node gets
+    /// its name, so the deletion can't end another lease.
+    pub(super) async fn force_release_lease(&self, name: &Name, token: Token) -> Result<bool> {
+        let directory = self.layout.root.directory(name)?;
+        let session = self.sessions.get_any_connected(LockOptions::default().ttl);
+        let delete = async {
+            let heartbeat = session.heartbeat().await?;
+            sync_with_leader(&heartbeat, &directory).await?;
+            let nodes = read_waiters(&heartbeat, &directory).await?;
+            let names: Vec<_> = nodes.iter().map(|node| node.name.clone()).collect();
+            let is_target =
+                |node: &&ChildNode| node.data.is_some() && node.stat.token() == Some(token);
+            let holder = nodes.iter().take(holder_count(&names)).find(is_target);
+            let path = format!("{directory}/{}", holder.ok_or(RequestError::NoNode)?.name);
+            let sent = crate::runtime::clock::Instant::now();
+            heartbeat.session.delete(&path).await.map(|()| heartbeat.record_write(sent))
+        };
+        match delete.await {
+            Ok(()) => Ok(true),
+            Err(RequestError::NoNode) => Ok(false),
+            Err(error) => Err(self.ensemble.translate_error(&error)),
+        }
     }
 
     /// Estimates the ZooKeeper leader's time in Unix milliseconds, for displaying waiting times. If

@@ -178,6 +178,11 @@ impl Backend for ZooKeeper {
         Box::pin(async move { inner.force_release(&name).await })
     }
 
+    fn force_release_lease(&self, name: &Name, token: Token) -> ReplyFuture<bool> {
+        let (inner, name) = (self.inner.clone(), name.clone());
+        Box::pin(async move { inner.force_release_lease(&name, token).await })
+    }
+
     fn guarantees(&self) -> ReplyFuture<Vec<Guarantee>> {
         let inner = self.inner.clone();
         Box::pin(async move { inner.guarantees().await })

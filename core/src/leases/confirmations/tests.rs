@@ -84,6 +84,10 @@ impl Backend for ManualBackend {
         unreachable!()
     }
 
+    fn force_release_lease(&self, _: &Name, _: Token) -> ReplyFuture<bool> {
+        unreachable!()
+    }
+
     fn close(&self) -> ReplyFuture<()> {
         unreachable!()
     }

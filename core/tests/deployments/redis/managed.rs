@@ -27,6 +27,9 @@ async fn assert_quick_handovers(url: &str) {
     }
     assert!(total < ms(5_000), "{url}: {total:?}");
     assert!(clients[0].force_release("a").await.unwrap());
+    let reader = clients[1].lock_with("b", LockOptions::new().shared()).unwrap();
+    let reader = reader.acquire().await.unwrap();
+    assert!(clients[0].force_release_lease("b", reader.token()).await.unwrap());
 }
 
 async fn unknown_subjects(url: &str) -> Vec<&'static str> {

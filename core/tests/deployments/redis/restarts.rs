@@ -125,6 +125,28 @@ async fn g6_a_restart_that_keeps_the_data_does_not_undo_a_forced_release() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g6_a_restart_that_keeps_the_data_restores_no_permit_that_a_token_has_ended() {
+    let mut server = RedisServer::start_with(&["--appendonly", "yes", "--appendfsync", "always"]);
+    let network = Proxy::to(server.port());
+    let client = Client::connect(&network.redis_url()).await.unwrap();
+    let operator = Client::connect(&server.url()).await.unwrap();
+    let permits = client.lock_with("a", LockOptions::new().ttl(LONG_TTL).limit(3)).unwrap();
+    let leases = join_all([(); 3].map(async |()| permits.acquire().await.unwrap())).await;
+    // The holders must only find out after the restart.
+    network.cut();
+    for lease in &leases[..2] {
+        assert!(operator.force_release_lease("a", lease.token()).await.unwrap());
+    }
+    server.restart();
+    network.heal();
+    wait_until("the losses", || async { leases[..2].iter().all(Lease::is_lost) }).await;
+    sleep(ms(500)).await;
+    let holders = operator.inspect("a").await.unwrap().holders;
+    assert_eq!(Vec::from_iter(holders.iter().map(|h| h.token)), [Some(leases[2].token())]);
+    leases[2].renew().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn g1_an_address_that_moves_to_a_running_server_gives_no_second_holder() {
     let (old, new) = (RedisServer::start(), RedisServer::start());
     let address = Proxy::to(old.port());

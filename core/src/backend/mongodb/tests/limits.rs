@@ -181,6 +181,21 @@ async fn g6_a_forced_release_ends_no_lease_that_came_later() {
     assert_eq!(fixture.holders().await, owners(&[&later]));
 }
 
+#[tokio::test]
+#[ignore = "needs a server: make test-core"]
+async fn g4_a_forced_release_of_one_permit_wakes_the_waiter_behind_a_cooldown() {
+    let fixture = Fixture::new().await;
+    let (released, token) = fixture.hold_limited(2).await;
+    let (stuck, stuck_token) = fixture.hold_limited(2).await;
+    fixture.mongo.release_with_cooldown(&released, token, false, TTL).await.unwrap();
+    let waiters = [fixture.queue_limited(2).await, fixture.queue_limited(2).await];
+    assert!(fixture.mongo.force_release_lease(&stuck.name, stuck_token).await.unwrap());
+    let document = fixture.document().await;
+    let woken = document.get_str("w").unwrap();
+    assert!(waiters.iter().all(|waiter| woken.contains(&waiter.owner.to_string())), "{woken}");
+    assert!(document.keys().all(|key| key == "_id" || !key.starts_with('_')), "{document}");
+}
+
 /// With `min_hold`, a released lease still blocks the name, but no renewal extends it.
 #[tokio::test]
 #[ignore = "needs a server: make test-core"]

@@ -1,9 +1,31 @@
 -- Ends the lease with the given value, even if a client other than fencelock holds it. If the lock
 -- has changed hands since the client read that value, this does nothing.
--- ARGV: 1 the holder's value, 2 channel prefix
+-- With a token, it ends the lease that has this token instead, but never a cooldown.
+-- ARGV: 1 the holder's value, or '' with a token, 2 channel prefix, 3 token, if any
 -- Returns 1, or 0 if the lease no longer exists.
-local value, holder = ARGV[1], redis.call('GET', LOCK)
+local value, token, holder = ARGV[1], tonumber(ARGV[3]), redis.call('GET', LOCK)
 local min_limit = parse_min_limit(holder)
+
+-- Returns the owner value of the unexpired lease or cooldown that has the token.
+local function find_by_token()
+  if not min_limit then
+    return holder and parse_owner(holder) and record.token == token and holder
+  end
+  local id = redis.call('ZREVRANGEBYSCORE', LEASES, ARGV[3], ARGV[3])[1]
+  for _, owner in ipairs(id and redis.call('ZRANGE', LEASES, 0, -1) or {}) do
+    if owner_id(owner) == id then
+      return is_live(redis.call('ZSCORE', LEASES, owner)) and owner
+    end
+  end
+end
+
+read_record()
+if token then
+  value = find_by_token()
+  if not value or is_cooldown(value) then
+    return 0
+  end
+end
 if min_limit and redis.call('ZSCORE', LEASES, value) then
   -- Expire the lease instead of removing it, so that load_group records it as lost.
   redis.call('PEXPIRE', LEASES, RECORD_TTL)
@@ -13,7 +35,6 @@ elseif holder == value then
 else
   return 0
 end
-read_record()
 -- The token record isn't marked as released, so the holder's own release will report a loss.
 local client = parse_owner(value)
 if client then
@@ -22,7 +43,16 @@ end
 if min_limit then
   load_group(min_limit)
 end
-hand_over()
+if token and min_limit then
+  -- The record only has the newest lost token, so restore.lua needs a tombstone for this lease.
+  add_tombstone(owner_id(value))
+end
+if min_limit and IN_GRACE_PERIOD then
+  -- As at a release, the room may belong to a forgotten lease.
+  wake_each_client()
+else
+  hand_over()
+end
 if group then
   group.save()
 end

@@ -5,12 +5,21 @@
 --   {owner value, ms, ..., owner id, token, ...} of the leases that share the lock}
 local value = redis.call('GET', KEYS[1])
 local time = redis.call('TIME')
+local leases = value and string.find(value, '^fl1:limit:')
+  and redis.call('ZRANGE', KEYS[4], 0, 2 * ARGV[2] - 1, 'WITHSCORES') or {}
+-- The tokens follow all owner values, so a truncated range may lack them.
+for index = 1, #leases == 4 * ARGV[2] and #leases or 0, 2 do
+  local id = string.match(leases[index], '^fl1:(%x+)')
+  if id then
+    table.insert(leases, id)
+    table.insert(leases, redis.call('ZSCORE', KEYS[4], id))
+  end
+end
 return {
   value and string.sub(value, 1, ARGV[1]),
   redis.call('PTTL', KEYS[1]),
   redis.call('GET', KEYS[3]),
   redis.call('ZRANGE', KEYS[2], 0, ARGV[2] - 1, 'WITHSCORES'),
   time[1] * 1000000 + time[2],
-  value and string.find(value, '^fl1:limit:')
-    and redis.call('ZRANGE', KEYS[4], 0, 2 * ARGV[2] - 1, 'WITHSCORES') or {},
+  leases,
 }

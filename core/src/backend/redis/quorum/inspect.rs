@@ -10,26 +10,32 @@ use futures_util::future::join;
 use super::QuorumInner;
 use super::node::Node;
 use super::replies::Wait;
+use crate::backend::redis::owner_value::LockValue;
 use crate::backend::redis::scripts::quorum::FORCE_RELEASE;
 use crate::diagnostics::guarantees::Guarantee;
-use crate::diagnostics::info::{HolderInfo, LockInfo};
-use crate::error::Result;
+use crate::diagnostics::info::{HolderInfo, LockInfo, LockState};
+use crate::error::{Error, Result};
 use crate::name::Name;
 use crate::runtime::clock::Instant;
+use crate::token::Token;
 
 /// The minimum wait for the other servers after a majority has replied.
 const MIN_STRAGGLER_WAIT: Duration = Duration::from_millis(100);
 
 impl QuorumInner {
     pub(super) async fn inspect(&self, name: &Name) -> Result<LockInfo> {
+        let infos = self.inspect_each(name).await?;
+        // A holder that saw a free lock would skip its guarded release.
+        let silent = self.nodes.len() - infos.len();
+        Ok(self.merge_into_majority_view(infos, silent))
+    }
+
+    async fn inspect_each(&self, name: &Name) -> Result<Vec<LockInfo>> {
         let inspect = |node: Arc<Node>| {
             let name = name.clone();
             async move { node.redis.inspect(&name).await }
         };
-        let infos = self.query_all(inspect).await?;
-        // A holder that saw a free lock would skip its guarded release.
-        let silent = self.nodes.len() - infos.len();
-        Ok(self.merge_into_majority_view(infos, silent))
+        self.query_all(inspect).await
     }
 
     pub(super) async fn list(&self) -> Result<Vec<LockInfo>> {
@@ -44,15 +50,53 @@ impl QuorumInner {
 
     /// Force-releases the lease that holds a majority of the votes.
     pub(super) async fn force_release(&self, name: &Name) -> Result<bool> {
+        let values = self.holder_values(name).await?;
+        let votes = |value| values.iter().filter(|other| *other == value).count();
+        match values.iter().find(|value| votes(*value) >= self.majority()) {
+            Some(holder) => self.revoke(name, holder).await,
+            None => Ok(false),
+        }
+    }
+
+    /// Force-releases the lease that has this token.
+    ///
+    /// A single vote doesn't identify that lease, because a server that missed it can give the same
+    /// token to a successor. But a majority stores the successor's higher token, so a majority of
+    /// votes without a higher token rules a successor out.
+    pub(super) async fn force_release_lease(&self, name: &Name, token: Token) -> Result<bool> {
+        let infos = self.inspect_each(name).await?;
+        let votes = || {
+            infos.iter().filter(|vote| vote.state == LockState::Held && vote.token <= Some(token))
+        };
+        let count = |owner| votes().filter(|vote| vote.owner.as_ref() == Some(owner)).count();
+        let owners = votes().filter(|vote| vote.token == Some(token)).flat_map(|vote| &vote.owner);
+        let Some(owner) = owners.max_by_key(|owner| count(*owner)) else { return Ok(false) };
+        if count(owner) + self.nodes.len() - infos.len() < self.majority() {
+            return Ok(false);
+        }
+        if count(owner) < self.majority() {
+            return Err(Error::unavailable(
+                "too few servers confirm the token, so nothing was released; inspect the lock again after its next renewal",
+            ));
+        }
+        let is_target = |value: &&Vec<u8>| matches!(LockValue::parse(value), LockValue::Lease { owner: id, ttl: 1.., .. } if id.to_string() == *owner);
+        match self.holder_values(name).await?.iter().find(is_target) {
+            Some(holder) => self.revoke(name, holder).await,
+            None => Ok(false),
+        }
+    }
+
+    /// Returns the value of each vote.
+    async fn holder_values(&self, name: &Name) -> Result<Vec<Vec<u8>>> {
         let read = |node: Arc<Node>| {
             let name = name.clone();
             async move { node.redis.holder_values(&name).await }
         };
-        let values = self.query_all(read).await?.concat();
-        let votes = |value| values.iter().filter(|other| *other == value).count();
-        let Some(holder) = values.iter().find(|value| votes(*value) >= self.majority()) else {
-            return Ok(false);
-        };
+        Ok(self.query_all(read).await?.concat())
+    }
+
+    /// Revokes the votes that still have this value. Returns false if there are none.
+    async fn revoke(&self, name: &Name, holder: &[u8]) -> Result<bool> {
         let revoke = |node: Arc<Node>| {
             let mut call = node.call(&FORCE_RELEASE, name);
             call.arg(holder).arg(node.longest_ttl_ms);

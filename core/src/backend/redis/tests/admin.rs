@@ -174,6 +174,28 @@ async fn force_release_ends_a_foreign_lease_but_not_a_newer_layout() {
 
 #[tokio::test]
 #[ignore = "needs a server: make test-core"]
+async fn g6_a_token_never_ends_a_foreign_lease_that_follows_its_own() {
+    let mut fixture = Fixture::new().await;
+    let (holder, token) = fixture.hold(TTL).await;
+    fixture.set(keys("n").lock, "theirs");
+    assert!(!fixture.redis.force_release_lease(&holder.name, token).await.unwrap());
+    assert_eq!(fixture.get(&keys("n").lock).as_deref(), Some("theirs"));
+}
+
+#[tokio::test]
+#[ignore = "needs a server: make test-core"]
+async fn inspect_shows_a_token_for_each_of_many_readers() {
+    let fixture = Fixture::new().await;
+    let readers = Vec::from_iter((0..1_100).map(|_| limited("n", TTL * 10, u32::MAX)));
+    for readers in readers.chunks(100) {
+        futures_util::future::join_all(readers.iter().map(|reader| fixture.enqueue(reader))).await;
+    }
+    let holders = fixture.inspect("n").await.unwrap().holders;
+    assert_eq!(holders.iter().filter_map(|holder| holder.token).count(), 1_100);
+}
+
+#[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g6_force_release_never_ends_a_newer_lease_than_it_read() {
     let mut fixture = Fixture::new().await;
     let (holder, _) = fixture.hold(TTL).await;

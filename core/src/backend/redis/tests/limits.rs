@@ -219,6 +219,20 @@ async fn g6_a_forced_release_ends_all_leases_that_exist() {
 
 #[tokio::test]
 #[ignore = "needs a server: make test-core"]
+async fn g1_a_permit_that_is_forced_in_the_grace_period_is_not_handed_over() {
+    let fixture = Fixture::new().await;
+    let [(_, token), (other, _)] = [fixture.hold_limited(2).await, fixture.hold_limited(2).await];
+    fixture.queue_limited(2).await;
+    let (names, mut call) = (keys("n"), scripts::FORCE_RELEASE.call(4));
+    call.arg(&names.lock).arg(&names.queue).arg(&names.record).arg(&names.leases);
+    call.arg("").arg(&fixture.redis.inner.channel_prefix).arg(token.get()).arg("grace");
+    let reply = fixture.redis.inner.run(&scripts::FORCE_RELEASE, &call, 0).await;
+    assert_eq!(reply.unwrap(), redis::Value::Int(1));
+    assert_eq!(fixture.holders().await, owners(&[&other]));
+}
+
+#[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g7_a_full_server_still_renews_and_releases_shared_leases() {
     let mut fixture = Fixture::new().await;
     let [(first, first_token), (second, second_token)] =

@@ -337,6 +337,26 @@ fn g1_no_late_request_shortens_a_vote() {
     assert_eq!(is_kept, [true; 3]);
 }
 
+/// The third server has missed the previous lease, and gave that lease's token to the successor.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: make test-core"]
+async fn g6_a_single_vote_with_an_old_token_does_not_end_the_successor_slow() {
+    let mut servers = [0; 3].map(|_| RedisServer::start());
+    let quorum = connect_to_quorum(&servers, Arc::default()).await;
+    let (name, KeyNames { lock, record, .. }) = (Name::new("n").unwrap(), keys("n"));
+    let successor = new_owner();
+    for (server, token) in servers.iter().zip([116, 116, 100]) {
+        server.query::<()>(&["MSET", &lock, &successor, &record, &format!("{token} 0 0 0")]);
+    }
+    let force = async |token| quorum.force_release_lease(&name, Token::new_clamped(token)).await;
+    assert!(!matches!(force(100).await, Ok(true)));
+    servers[0].kill();
+    assert_eq!(force(100).await.unwrap_err().kind(), crate::ErrorKind::Unavailable);
+    assert!(servers[1..].iter().all(|server| server.query(&["EXISTS", &lock])));
+    assert!(force(116).await.unwrap());
+    assert!(servers[1..].iter().all(|server| !server.query::<bool>(&["EXISTS", &lock])));
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow: make test-core"]
 async fn g2_g3_a_bare_majority_knows_its_token_and_survives_the_loss_of_a_voter_slow() {
