@@ -992,6 +992,25 @@ fencelock_code fencelock_force_release(fencelock_client *client,
                                        fencelock_error **err);
 
 /**
+ * Ends only the lease that fencelock_inspect() shows with this token: one permit, one reader, or
+ * the exclusive holder. If that lease has already ended, the call changes nothing, so it spares a
+ * successor and a cooldown. Otherwise it works like fencelock_force_release().
+ *
+ * @param client The client.
+ * @param name UTF-8: the name of a lock.
+ * @param token From fencelock_info_holder_token(). The 0 of a foreign holder is an invalid
+ *        argument.
+ * @param[out] ended False if the lease had already ended. You may pass NULL.
+ * @param[out] err See fencelock_error.
+ * @return As fencelock_inspect().
+ */
+fencelock_code fencelock_force_release_lease(fencelock_client *client,
+                                             const char *name,
+                                             uint64_t token,
+                                             bool *ended,
+                                             fencelock_error **err);
+
+/**
  * Returns the number of locks in a list.
  */
 size_t fencelock_info_list_len(const fencelock_info_list *list);

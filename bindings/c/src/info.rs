@@ -162,6 +162,35 @@ pub unsafe extern "C" fn fencelock_force_release(
     })
 }
 
+/// Ends only the lease that fencelock_inspect() shows with this token: one permit, one reader, or
+/// the exclusive holder. If that lease has already ended, the call changes nothing, so it spares a
+/// successor and a cooldown. Otherwise it works like fencelock_force_release().
+///
+/// @param client The client.
+/// @param name UTF-8: the name of a lock.
+/// @param token From fencelock_info_holder_token(). The 0 of a foreign holder is an invalid
+///        argument.
+/// @param[out] ended False if the lease had already ended. You may pass NULL.
+/// @param[out] err See fencelock_error.
+/// @return As fencelock_inspect().
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn fencelock_force_release_lease(
+    client: *mut fencelock_client,
+    name: *const c_char,
+    token: u64,
+    ended: *mut bool,
+    err: *mut *mut fencelock_error,
+) -> fencelock_code {
+    // SAFETY: see the header's preamble on strings and on output parameters.
+    let (name, ended, err) = unsafe { (StrArg::new(name), OutPtr::new(ended), OutPtr::new(err)) };
+    call(err, || {
+        ended.write(false);
+        let client = pointer::get(client.cast_const())?;
+        ended.write(wait(client.force_release_lease(name.required("name")?.to_owned(), token))?);
+        Ok(())
+    })
+}
+
 /// Returns the number of locks in a list.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_list_len(list: *const fencelock_info_list) -> usize {

@@ -441,9 +441,17 @@ static void do_list(struct run *run, struct outcome *outcome) {
 
 static void do_force_release(struct run *run, struct outcome *outcome) {
     char *name = copy_text(json_object_get(run->step, "name"));
+    fencelock_client *client = find(run, CLIENT, "client")->object;
+    json_t *token = json_object_get(run->step, "token");
     bool ended;
-    outcome->code =
-        fencelock_force_release(find(run, CLIENT, "client")->object, name, &ended, &outcome->error);
+    if (token == NULL) {
+        outcome->code = fencelock_force_release(client, name, &ended, &outcome->error);
+    } else {
+        if (json_is_string(token))
+            token = json_object_get(run->tokens, json_string_value(token));
+        uint64_t number = (uint64_t)json_integer_value(token);
+        outcome->code = fencelock_force_release_lease(client, name, number, &ended, &outcome->error);
+    }
     free(name);
     if (outcome->code == FENCELOCK_OK && !has_argument(run, "error"))
         check_expected_bool(run, ended);

@@ -73,6 +73,8 @@ static void null_is_an_error(const void *unused) {
     CHECK_CODE(fencelock_list(client, NULL, &err), invalid);
     CHECK_CODE(fencelock_force_release(NULL, "a", NULL, &err), invalid);
     CHECK_CODE(fencelock_force_release(client, NULL, NULL, &err), invalid);
+    CHECK_CODE(fencelock_force_release_lease(NULL, "a", 1, NULL, &err), invalid);
+    CHECK_CODE(fencelock_force_release_lease(client, NULL, 1, NULL, &err), invalid);
     CHECK_CODE(fencelock_client_close(NULL, &err), invalid);
     CHECK_EQ(fencelock_lease_lost_fd(NULL), -1);
 

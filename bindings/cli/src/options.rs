@@ -57,7 +57,7 @@ pub(crate) enum Command {
     Ls(Ls),
     /// Show the holders and waiters of a lock
     Inspect(Inspect),
-    /// Force-release a lock
+    /// Force-release one lease of a lock, or all of them
     ///
     /// The holder finds out at its next renewal, within a third of its ttl. Until then, two
     /// programs may believe that they hold the lock. Use this command only in emergencies.
@@ -247,8 +247,13 @@ pub(crate) struct Break {
     /// Name of the lock
     pub(crate) name: String,
 
-    /// Break the lease of any holder without asking, even that of a healthy successor. Prefer the
-    /// question on a terminal
+    /// Break only the lease that inspect shows with this token, without asking. If that lease has
+    /// already ended, break nothing and exit with 1
+    #[arg(long, value_parser = fencelock_shared::arguments::token)]
+    pub(crate) token: Option<u64>,
+
+    /// Break the lease of any holder without asking, even that of a healthy successor. Prefer
+    /// --token
     #[arg(short, long)]
     pub(crate) yes: bool,
 

@@ -150,9 +150,12 @@ class Client {
     return fromJson(await call(() => this.#native.guarantees(bridge())))
   }
 
-  async forceRelease(name) {
+  // Only an omitted token means all leases. An `undefined` one may come from a missing holder.
+  async forceRelease(name, ...rest) {
     check.text(name, 'name')
-    return call(() => this.#native.forceRelease(bridge(), name))
+    if (rest.length === 0) return call(() => this.#native.forceRelease(bridge(), name))
+    const token = check.token(rest[0], 'token')
+    return call(() => this.#native.forceReleaseLease(bridge(), name, token))
   }
 
   // A closed client makes this call too, because a second `close` waits for the first.

@@ -253,6 +253,16 @@ export class Client implements AsyncDisposable, Disposable {
   forceRelease(name: string): Promise<boolean>
 
   /**
+   * Ends only the lease that {@link inspect} shows with this token: one permit, one reader, or the
+   * exclusive holder. If that lease has already ended, the call changes nothing and returns
+   * `false`, so it spares a successor and a cooldown.
+   *
+   * The token can also be its string, as in JSON. A token that is `null` or `undefined`, as for a
+   * foreign holder, is rejected with InvalidArgumentError.
+   */
+  forceRelease(name: string, token: bigint | string | number): Promise<boolean>
+
+  /**
    * Ends all waits and rejects new requests with ClosedError. The connections close after the last
    * lease has ended.
    *

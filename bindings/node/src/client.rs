@@ -92,6 +92,19 @@ impl Client {
         bridge.run(env, false, Call::new(self.0.force_release(name)))
     }
 
+    /// Ends only the lease with this token.
+    #[napi(catch_unwind)]
+    pub fn force_release_lease(
+        &self,
+        env: Env,
+        bridge: &Bridge,
+        name: String,
+        token: String,
+    ) -> Result<CallResult, NativeError> {
+        let token = fencelock_shared::arguments::token(&token).map_err(|e| to_native_error(&e))?;
+        bridge.run(env, false, Call::new(self.0.force_release_lease(name, token)))
+    }
+
     /// Ends all waits, and closes the connections after the last lease. `force` releases the leases.
     #[napi(catch_unwind)]
     pub fn close(

@@ -15,6 +15,19 @@ const invalid = (...parts) => {
   }
 }
 
+test('g10 a bad or missing token ends no lease', async () => {
+  const client = await connect('memory:')
+  const lease = await client.lock('a').acquire()
+  const numbers = [0, 0n, -1, -1n, 1.5, Number.NaN, 2 ** 53, 2n ** 64n, 2n ** 64n + lease.token]
+  for (const token of [undefined, null, '', 'null', true, {}, [lease.token], ...numbers]) {
+    await assert.rejects(client.forceRelease('a', token), invalid('token'))
+  }
+  await lease.renew()
+  const { token } = JSON.parse(JSON.stringify(await client.inspect('a')))
+  assert.equal(await client.forceRelease('a', token), true)
+  await client.close()
+})
+
 test('g10 an argument of a wrong type is rejected, whatever it is', async () => {
   const client = await connect('memory:')
   for (const name of [undefined, null, 7, {}, ['a'], Symbol('a'), Buffer.from('a')]) {

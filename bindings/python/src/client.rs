@@ -106,6 +106,16 @@ impl Client {
         Ok(Call::new(self.0.force_release(convert::text(name, "name")?)))
     }
 
+    fn force_release_lease(
+        &self,
+        name: &Bound<'_, PyAny>,
+        token: &Bound<'_, PyAny>,
+    ) -> Result<Call, CallError> {
+        let token =
+            fencelock_shared::arguments::token(&convert::integer(token, "token")?.to_string())?;
+        Ok(Call::new(self.0.force_release_lease(convert::text(name, "name")?, token)))
+    }
+
     fn close(&self, force: bool) -> Call {
         Call::new(self.0.close(force))
     }

@@ -247,7 +247,8 @@ class CaseRunner:
         assert sorted(found, key=str.encode) == step["names"]
 
     def force_release(self, step: Object) -> None:
-        expect(step, self.clients[step["client"]].force_release(step["name"]))
+        token = [self.all_tokens.get(step["token"], step["token"])] if "token" in step else []
+        expect(step, self.clients[step["client"]].force_release(step["name"], *token))
 
     def sleep(self, step: Object) -> None:
         time.sleep(seconds(step["ms"]))

@@ -1,5 +1,6 @@
 """Names, numbers and URLs are checked before any I/O. The message lists the allowed values."""
 
+import asyncio
 import math
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -112,6 +113,25 @@ def test_g10_bad_names(client: Client, bad: str) -> None:
     for call in (client.lock, client.rlock, client.inspect, client.force_release):
         with pytest.raises(InvalidArgument):
             call(bad)
+
+
+@pytest.mark.parametrize("bad", [None, "", "1", True, 1.0, 0, -1, 2**64, 2**200])
+def test_g10_a_bad_token_ends_no_lease(client: Client, bad: Any) -> None:
+    error = InvalidArgument if type(bad) is int else TypeError
+    with client.lock("a") as lease:
+        with pytest.raises(error, match="token"):
+            client.force_release("a", token=bad)
+        with pytest.raises(error, match="token"):
+            asyncio.run(client.force_release_async("a", token=bad))
+        lease.renew()
+
+
+def test_g6_asyncio_passes_the_token(client: Client) -> None:
+    with client.lock("a", limit=2) as kept:
+        stuck = client.lock("a", limit=2).acquire()
+        for expected in (True, False):
+            assert asyncio.run(client.force_release_async("a", stuck.token)) is expected
+        kept.renew()
 
 
 @pytest.mark.parametrize("wrong", [None, 1, b"a", ["a"]])

@@ -83,6 +83,15 @@ impl Client {
         run(self.client.force_release(name)).await
     }
 
+    /// Revokes only the lease with this token. Returns false if it has already ended.
+    pub async fn force_release_lease(
+        &self,
+        name: String,
+        token: u64,
+    ) -> std::result::Result<bool, FencelockError> {
+        run(self.client.force_release_lease(name, token)).await
+    }
+
     /// Ends all waits, and with `force` also releases all leases. It isn't named `close`, because
     /// uniffi's Kotlin code uses that name for freeing this object.
     pub async fn shutdown(&self, force: bool) -> std::result::Result<(), FencelockError> {

@@ -144,6 +144,10 @@ class Client extends Handle {
     return this.begin('forceRelease', [name])
   }
 
+  forceReleaseLease(_, name, token) {
+    return this.begin('forceReleaseLease', [name, token])
+  }
+
   close(_, isBlocking, force) {
     if (this.instance.failure) throw { code: 'CLOSED', message: 'the client is closed' }
     const id = this.begin('close', [force])

@@ -41,6 +41,8 @@ pub(crate) enum Call {
     Guarantees(CallId, Handle),
     Stats((Handle,)),
     ForceRelease(CallId, Handle, String),
+    /// The last argument is the token.
+    ForceReleaseLease(CallId, Handle, String, String),
     /// The flag is `force`.
     Close(CallId, Handle, bool),
     IsClosed((Handle,)),
@@ -105,6 +107,10 @@ pub(crate) fn make(call: Call) -> Result<Value> {
         Call::Stats((of,)) => client(of).stats().to_json().into(),
         Call::ForceRelease(id, of, name) => {
             begin_on(id, of, async move |it: &Client| it.force_release(&name).await)
+        }
+        Call::ForceReleaseLease(id, of, name, token) => {
+            let token = fencelock_shared::arguments::token(&token)?;
+            begin_on(id, of, async move |it: &Client| it.force_release_lease(&name, token).await)
         }
         Call::Close(id, of, force) => begin_on(id, of, async move |it: &Client| {
             if force {

@@ -94,6 +94,23 @@ on_each_backend! {
         drop(holder);
     }
 
+    fn break_with_a_token_ends_only_that_lease(fixture) {
+        let name = fixture.name();
+        let stuck = fixture.hold(&name, &[]);
+        let token = fixture.inspect(&name)["token"].to_string();
+        for bad in ["", " ", "0", "-1", "1.5", "null", "18446744073709551616"] {
+            let option = format!("--token={bad}");
+            fixture.run(&["break", "--yes", &option, &name]).assert_failed(64, "whole number");
+        }
+        fixture.run(&["break", &name, "--token", &token]).assert_silent(0);
+        let successor = fixture.hold(&name, &[]);
+        let owner = fixture.inspect(&name)["owner"].clone();
+        let late = fixture.run(&["break", "--yes", &name, "--token", &token]);
+        late.assert_failed(1, &format!("has no lease with token {token}; nothing was broken"));
+        assert_eq!(fixture.inspect(&name)["owner"], owner);
+        drop((stuck, successor));
+    }
+
     #[ignore = "slow: make test-cli"]
     fn wait_returns_when_all_earlier_waiters_are_done_slow(fixture) {
         let name = fixture.name();

@@ -182,6 +182,23 @@ extern "system" fn Java_dev_fencelock_Native_forceRelease<'l>(
 }
 
 #[unsafe(no_mangle)]
+extern "system" fn Java_dev_fencelock_Native_forceReleaseLease<'l>(
+    mut env: EnvUnowned<'l>,
+    _: JClass<'l>,
+    call_id: jlong,
+    handle: jlong,
+    name: JByteArray<'l>,
+    token: jlong,
+    out: JLongArray<'l>,
+) -> JByteArray<'l> {
+    begin(&mut env, &out, call_id, |env, cancelled| {
+        let name = bytes::text(env, &name, "name")?;
+        let token = fencelock_shared::arguments::token(&token.to_string())?;
+        Ok(cancellable(cancelled, get::<OpenClient>(handle)?.force_release_lease(name, token)))
+    })
+}
+
+#[unsafe(no_mangle)]
 extern "system" fn Java_dev_fencelock_Native_close<'l>(
     mut env: EnvUnowned<'l>,
     _: JClass<'l>,

@@ -241,8 +241,10 @@ const STEPS = {
     const found = await runner.clients.get(step.client).list()
     assert.deepEqual(found.map((info) => info.name).sort(byBytes), step.names)
   },
-  force_release: async (runner, step) =>
-    expect(step, await runner.clients.get(step.client).forceRelease(step.name)),
+  force_release: async (runner, step) => {
+    const token = 'token' in step ? [runner.tokens.get(step.token) ?? step.token] : []
+    expect(step, await runner.clients.get(step.client).forceRelease(step.name, ...token))
+  },
   sleep: (_, step) => pause(millis(step.ms)),
   stopwatch: async (runner, step) => runner.stopwatches.set(step.as, performance.now()),
   elapsed: async (runner, step) => {

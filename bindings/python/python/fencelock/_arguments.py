@@ -3,7 +3,7 @@
 import functools
 from collections.abc import Callable, Iterable
 from datetime import timedelta
-from typing import Any, TypeVar, cast
+from typing import Any, Final, TypeVar, cast
 
 from ._errors import InvalidArgument
 from ._wait import LOCK_TIMEOUT, Timeout
@@ -15,6 +15,16 @@ _HINTS = {
     "blocking_timeout": ". Here, `timeout` limits the wait, and redis-py's `timeout` is `max_hold`",
     "skip_if_locked": ". Decorate with `@client.lock(name).skip_if_locked`",
 }
+
+
+class AllLeases:
+    """The type of an omitted token. It isn't None, which ``inspect`` shows for a free lock."""
+
+    def __repr__(self) -> str:
+        return "<all leases>"
+
+
+ALL_LEASES: Final = AllLeases()
 
 
 def check_option_names(function: str, options: Any, allowed: Iterable[str] = ()) -> dict[str, Any]:

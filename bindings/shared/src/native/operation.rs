@@ -101,6 +101,16 @@ impl OpenClient {
         async move { client.core().force_release(&name).await }
     }
 
+    /// Ends only the lease with this token. Returns false if it has already ended.
+    pub fn force_release_lease(
+        self: &Arc<Self>,
+        name: String,
+        token: u64,
+    ) -> impl Future<Output = Result<bool>> + Send + use<> {
+        let client = self.clone();
+        async move { client.core().force_release_lease(&name, token).await }
+    }
+
     /// Returns the guarantees of the deployment, as reported by its servers.
     pub fn guarantees(
         self: &Arc<Self>,

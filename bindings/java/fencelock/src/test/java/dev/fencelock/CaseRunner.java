@@ -331,7 +331,13 @@ final class CaseRunner implements AutoCloseable {
     }
 
     private void forceRelease(JsonNode step) {
-        expect(step, client(step).forceRelease(step.get("name").asText()));
+        String name = step.get("name").asText();
+        JsonNode token = step.get("token");
+        if (token == null) {
+            expect(step, client(step).forceRelease(name));
+        } else {
+            expect(step, client(step).forceRelease(name, tokens.getOrDefault(token.asText(), token.asLong())));
+        }
     }
 
     private void elapsed(JsonNode step) {

@@ -97,6 +97,18 @@ class LostHoldTest {
     }
 
     @Test
+    void onlyForcingItsOwnTokenCountsAsFindingOut() {
+        lock.lock();
+        long token = lock.token();
+        assertThrows(InvalidArgumentException.class, () -> client.forceRelease("a", -token));
+        assertTrue(client.forceRelease("a", token));
+        assertTrue(lock.tryLock());
+        lose(lock);
+        assertFalse(client.forceRelease("a", token));
+        assertThrows(LockLostException.class, lock::tryLock);
+    }
+
+    @Test
     void loggingALockDoesNotCountAsFindingOut() {
         RustLock held = lock.acquire();
         lose(lock);

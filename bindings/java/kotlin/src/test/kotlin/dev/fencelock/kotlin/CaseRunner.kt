@@ -88,8 +88,10 @@ internal class CaseRunner(backend: String, directory: Path, scope: CoroutineScop
                 val actual = client(step).list().map { it.name }.sortedWith(byBytes)
                 assertEquals(step.path("names").map(JsonNode::asText), actual)
             },
-            "force_release" to {
-                expect(it, client(it).forceRelease(it["name"].asText()))
+            "force_release" to { step ->
+                val (client, name) = client(step) to step["name"].asText()
+                val token = step["token"]?.let { tokens[it.asText()] ?: it.asLong().toULong() }
+                expect(step, if (token == null) client.forceRelease(name) else client.forceRelease(name, token))
             },
             "sleep" to { delay(time(it["ms"])) },
             "stopwatch" to { stopwatches[it.name] = TimeSource.Monotonic.markNow() },
