@@ -247,7 +247,10 @@ class CaseRunner:
         assert sorted(found, key=str.encode) == step["names"]
 
     def force_release(self, step: Object) -> None:
-        token = [self.all_tokens.get(step["token"], step["token"])] if "token" in step else []
+        given = step.get("token")
+        token = (
+            [] if given is None else [self.all_tokens[given] if isinstance(given, str) else given]
+        )
         expect(step, self.clients[step["client"]].force_release(step["name"], *token))
 
     def sleep(self, step: Object) -> None:
