@@ -159,7 +159,7 @@ mod linux {
     }
 
     impl ProcStat {
-        /// Returns `None` for a zombie process.
+        /// Returns `None` for a process whose threads have all ended.
         fn read(id: i32) -> Option<Self> {
             let stat = fs::read(format!("/proc/{id}/stat")).ok()?;
             // Linux cuts the name after 15 bytes, even inside a character.
@@ -169,8 +169,11 @@ mod linux {
             let mut fields = fields.split_whitespace();
             let state = fields.next()?;
             let (parent, group) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
-            let start_time = fields.nth(16)?.parse().ok()?; // field 22 in proc_pid_stat(5)
-            (!matches!(state, "Z" | "X")).then_some(ProcStat { parent, group, start_time })
+            let threads: u32 = fields.nth(14)?.parse().ok()?; // field 20 in proc_pid_stat(5)
+            let start_time = fields.nth(1)?.parse().ok()?;
+            // The state is that of the main thread, which may end before the others.
+            let is_alive = threads > 1 || !matches!(state, "Z" | "X");
+            is_alive.then_some(ProcStat { parent, group, start_time })
         }
     }
 

@@ -258,3 +258,27 @@ fn children_from_before_the_exec_get_no_signal() {
     assert!(is_alive(helper));
     crate::fixture::signal(helper, Signal::KILL);
 }
+
+/// Linux shows such a process as a zombie, although its other thread still works.
+#[test]
+#[cfg(target_os = "linux")]
+fn g2_a_loss_stops_a_child_whose_main_thread_has_ended() {
+    const SOURCE: &str = "
+        #include <pthread.h>
+        #include <unistd.h>
+        static void *work(void *unused) { sleep(100); return unused; }
+        int main(void) { pthread_t t; setsid(); pthread_create(&t, 0, work, 0); pthread_exit(0); }";
+    let fixture = Fixture::file();
+    let (source, program) = (fixture.path("child.c"), fixture.path("child"));
+    fs::write(&source, SOURCE).unwrap();
+    let compiler =
+        std::process::Command::new("cc").args(["-pthread", "-o", &program, &source]).status();
+    assert!(compiler.unwrap().success());
+    let (name, mut run) = start(&fixture, &[], &format!("{program} >&- 2>&- & echo $!; wait"));
+    let child = run.line().parse().unwrap();
+    until(|| state(child) == Some('Z'));
+    fixture.run(&["break", "--yes", &name]).assert_silent(0);
+    run.wait().assert_failed(LOST, "is lost");
+    let threads = fs::read_dir(format!("/proc/{child}/task")).map_or(0, Iterator::count);
+    assert!(threads <= 1, "the child still works");
+}
