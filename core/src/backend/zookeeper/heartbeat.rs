@@ -275,7 +275,10 @@ impl Heartbeat {
                     return Ok(());
                 }
                 Err((_, RequestError::Busy(_))) => tokio::time::sleep(RETRY_DELAY).await,
-                Err((Some(index), error)) if index < nodes.len() => {
+                // The leader also reports an expired session as a failed check.
+                Err((Some(index), error @ (RequestError::NoNode | RequestError::NoAuth)))
+                    if index < nodes.len() =>
+                {
                     self.record_write(sent);
                     let node = nodes.remove(index);
                     if error == RequestError::NoNode {

@@ -131,6 +131,28 @@ async fn g2_a_renewal_is_one_write_and_reports_a_deleted_node() {
     assert_eq!(renew(&kept).await, RenewReply::Lost);
 }
 
+/// The leader reports an expired session as the error of a transaction's first check. A follower
+/// that hasn't applied the expiry yet passes that reply on, and still finds the node.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
+async fn g1_a_check_that_fails_with_an_expired_session_confirms_no_lease() {
+    const SESSION_EXPIRED: [u8; 4] = (-112_i32).to_be_bytes();
+    let fixture = Fixture::new().await;
+    let (waiter, token) = fixture.hold(TTL).await;
+    fixture.proxy.edit(|frame, body| match frame {
+        // Only the reply to a failed check has room for the error, so ask for a wrong version.
+        Frame::Request(Op::Multi) => {
+            body.iter_mut().rev().skip(9).take(4).for_each(|byte| *byte = 1)
+        }
+        // The error follows the reply's header and the result's type and flag, twice.
+        Frame::Reply(Op::Multi) => body[21..29].copy_from_slice(&[SESSION_EXPIRED; 2].concat()),
+        _ => {}
+    });
+    let confirmation = Renewal { is_confirmation: true, ..Renewal::new(waiter.clone(), token) };
+    let renewed = expect_soon("a reply", fixture.zookeeper.renew(vec![confirmation])).await;
+    assert_eq!(renewed.unwrap().pop().unwrap().unwrap(), RenewReply::Lost);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow: make test-core"]
 async fn g6_of_many_leases_only_the_one_whose_node_is_gone_is_lost_slow() {
