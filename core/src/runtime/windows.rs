@@ -38,10 +38,10 @@ pub(crate) fn boot_id() -> String {
     String::new()
 }
 
-/// Returns an empty string, because Windows has no time namespaces.
+/// Returns `None`, because Windows has no time namespaces.
 #[cfg(feature = "file")]
-pub(crate) fn time_namespace_offsets() -> String {
-    String::new()
+pub(crate) fn time_namespace_offsets() -> Option<String> {
+    None
 }
 
 /// Does nothing, because Windows has no `TCP_USER_TIMEOUT`.

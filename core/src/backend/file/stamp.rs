@@ -2,8 +2,11 @@
 //! `min_hold` cooldown survive a reboot.
 //!
 //! Files store times since boot, which are meaningless after a reboot. That is harmless for leases
-//! and waiters, which end with their processes. A cooldown must outlast the reboot, so its file
+//! and waiters, which end with their processes. A cooldown must outlast the reboot, so each file
 //! also stores a [`Timestamp`], whose wall-clock time shows how much of the cooldown has passed.
+//!
+//! Without `/proc`, a process can't read the offset of its time namespace. It then writes times of
+//! its own clock, with an unknown boot id, and that timestamp lets others convert them.
 
 use std::time::Duration;
 
@@ -13,7 +16,7 @@ use crate::protocol::table::LockRecord;
 use crate::runtime::clock::{Instant, unix_micros};
 use crate::runtime::system::{boot_id, time_namespace_offsets};
 
-/// Identifies one boot of the machine. Zero means unknown.
+/// Identifies one boot of the machine. Zero means that the boot or the time namespace is unknown.
 type BootId = u64;
 
 /// The machine's clock since boot, which all its processes share.
@@ -26,7 +29,10 @@ pub(super) struct BootClock {
 
 impl BootClock {
     pub(super) fn detect() -> Self {
-        BootClock::parse(&boot_id(), &time_namespace_offsets())
+        let Some(offsets) = time_namespace_offsets() else {
+            return BootClock { boot: 0, offset: 0 };
+        };
+        BootClock::parse(&boot_id(), &offsets)
     }
 
     /// Parses the boot id and the clock offsets that the kernel reports; see time_namespaces(7).
@@ -65,20 +71,34 @@ pub(super) struct Timestamp {
 }
 
 impl Timestamp {
-    /// Converts the record's cooldown times to the current boot's clock, if the record was saved
-    /// before a reboot. `written` is the time at which it was saved.
-    pub(super) fn rebase_cooldowns(self, record: &mut LockRecord, written: Timestamp) {
+    /// Converts the record's times to this process's clock, if another clock may have written them.
+    /// `written` is the time at which the record was saved.
+    pub(super) fn rebase(self, record: &mut LockRecord, written: Timestamp) {
         if self.boot != 0 && self.boot == written.boot && written.uptime <= self.uptime {
             return;
         }
+        let convert = |since: &mut Instant, until: &mut Instant, passed| {
+            let old_now = written.uptime.plus(passed);
+            let age = old_now.as_nanos().saturating_sub(since.as_nanos());
+            *since = Instant::from_nanos(self.uptime.as_nanos().saturating_sub(age));
+            *until = self.uptime.plus(old_now.until(*until));
+        };
         // If the wall clock was set back, assume that no time has passed, so that a cooldown never
         // gets longer.
         let passed = Duration::from_micros(self.unix_micros.saturating_sub(written.unix_micros));
-        let old_now = written.uptime.plus(passed);
         for holder in record.holders.iter_mut().filter(|holder| holder.is_in_cooldown()) {
-            let age = old_now.as_nanos().saturating_sub(holder.since.as_nanos());
-            holder.since = Instant::from_nanos(self.uptime.as_nanos().saturating_sub(age));
-            holder.until = self.uptime.plus(old_now.until(holder.until));
+            convert(&mut holder.since, &mut holder.until, passed);
+        }
+        if cfg!(target_os = "linux") && (self.boot == 0 || written.boot == 0) {
+            // The namespaces may differ, and the wall clock may have jumped. A lease must not end
+            // early, so the clock that shows less time counts.
+            let passed = passed.min(written.uptime.until(self.uptime));
+            for holder in record.holders.iter_mut().filter(|holder| !holder.is_in_cooldown()) {
+                convert(&mut holder.since, &mut holder.until, passed);
+            }
+            for waiter in &mut record.queue {
+                convert(&mut waiter.since, &mut waiter.alive_until, passed);
+            }
         }
     }
 }
@@ -162,5 +182,35 @@ mod tests {
     fn g1_the_wall_clock_never_ends_a_held_lease() {
         let line = format!("{} 0/{}/0", line(60 * SECOND), 1_000 * SECOND);
         assert_eq!(seconds_left(&line, stamp(0, 1_010, 9_000)), 50);
+    }
+
+    /// Returns the file of that lease and of a waiter with the same times, saved at the wall-clock
+    /// time 5,000 s.
+    fn held(boot: BootId) -> String {
+        let (now, holder) = (stamp(boot, 1_000, 5_000), line(60 * SECOND));
+        let (_, waiter) = holder.split_once(" a 7 ").unwrap();
+        text::format_line("a", &read(&format!("{holder} 0 {waiter}"), now), now)
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn g1_an_unknown_time_namespace_ends_no_lease_and_no_wait_early() {
+        for (writer, reader) in [(1, 0), (0, 1), (0, 0)] {
+            // Ten seconds have passed. The reader's clock is ahead, the same, or behind.
+            for (uptime, left) in [(1_110, 50), (1_010, 50), (1_005, 55), (910, 60)] {
+                let now = stamp(reader, uptime, 5_010);
+                let record = read(&held(writer), now);
+                let ends = [record.holders[0].until, record.queue[0].alive_until];
+                assert_eq!(ends.map(|end| now.uptime.until(end).as_secs()), [left; 2], "{uptime}");
+            }
+            assert_eq!(seconds_left(&held(writer), stamp(reader, 1_160, 5_060)), 0);
+        }
+    }
+
+    #[test]
+    fn g4_the_wall_clock_does_not_change_a_lease_within_one_boot() {
+        for unix in [10, 9_000] {
+            assert_eq!(seconds_left(&held(1), stamp(1, 1_010, unix)), 50);
+        }
     }
 }

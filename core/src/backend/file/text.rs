@@ -4,7 +4,7 @@
 //! waiter: token (0 for a waiter), since, until, owner id, client id, ttl, limit, metadata.
 //! A `?` follows the token of a reservation, and a `+` the ttl of a waiter that has missed a claim.
 //!
-//! If the lock has a cooldown, the line ends with a [`Timestamp`]:
+//! The line ends with a [`Timestamp`], which a reader must not require:
 //! `<boot id>/<uptime>/<microseconds since 1970>`.
 //!
 //! Other times are in nanoseconds. Spaces, percent signs and control characters in the name and
@@ -48,14 +48,10 @@ pub(super) fn format_line(name: &str, record: &LockRecord, now: Timestamp) -> St
         let metadata = utf8_percent_encode(&metadata, ESCAPED_BYTES);
         line += &format!(" {token} {since} {until} {id} {client} {ttl}{mark} {limit} {metadata}");
     }
-    if record.holders.iter().any(Holder::is_in_cooldown) {
-        line += &format!(" {}/{}/{}", now.boot, now.uptime.as_nanos(), now.unix_micros);
-    }
-    line
+    line + &format!(" {}/{}/{}", now.boot, now.uptime.as_nanos(), now.unix_micros)
 }
 
-/// Parses the line of a lock file. If it was written before a reboot, its cooldowns are converted
-/// to the current boot's clock.
+/// Parses the line of a lock file, and converts its times to the clock of `now`.
 pub(super) fn parse_line(line: &str, now: Timestamp) -> FileContent {
     let fields: Vec<&str> = line.split(' ').collect();
     match fields.as_slice() {
@@ -98,7 +94,7 @@ fn parse_record(fields: &[&str], now: Timestamp) -> Option<LockRecord> {
         }
         _ => return None,
     };
-    now.rebase_cooldowns(&mut record, written);
+    now.rebase(&mut record, written);
     Some(record)
 }
 

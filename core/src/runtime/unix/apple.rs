@@ -22,10 +22,10 @@ pub(crate) fn boot_id() -> String {
     String::new()
 }
 
-/// Returns an empty string, because macOS has no time namespaces.
+/// Returns `None`, because macOS has no time namespaces.
 #[cfg(feature = "file")]
-pub(crate) fn time_namespace_offsets() -> String {
-    String::new()
+pub(crate) fn time_namespace_offsets() -> Option<String> {
+    None
 }
 
 /// Creates a named pipe in a directory.

@@ -23,16 +23,21 @@ pub(crate) fn boot_id() -> String {
 
 /// Returns the clock offsets of this process, in the format of time_namespaces(7).
 ///
-/// The string is empty if the offsets are unknown.
+/// The string is empty if the kernel has no time namespaces. Returns `None` if they are unknown.
 #[cfg(feature = "file")]
-pub(crate) fn time_namespace_offsets() -> String {
+pub(crate) fn time_namespace_offsets() -> Option<String> {
     let namespace = |name| std::fs::read_link(format!("/proc/self/ns/{name}")).ok();
     // `timens_offsets` describes the namespace for child processes. It applies to this process only
     // if both namespaces are the same.
     if namespace("time") != namespace("time_for_children") {
-        return String::new();
+        return None;
     }
-    std::fs::read_to_string("/proc/self/timens_offsets").unwrap_or_default()
+    match std::fs::read_to_string("/proc/self/timens_offsets") {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            std::fs::exists("/proc/self/stat").ok()?.then(String::new)
+        }
+        offsets => offsets.ok(),
+    }
 }
 
 /// Creates a named pipe in a directory.
