@@ -18,6 +18,7 @@ pub(crate) mod lease_set;
 pub(crate) mod local_queues;
 mod loss;
 mod offer;
+mod overdue;
 pub(crate) mod registry;
 mod release;
 pub(crate) mod retry;
