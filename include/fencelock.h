@@ -48,11 +48,12 @@
  * child. For ZooKeeper, this is impossible if the parent has ever had a ZooKeeper client.
  *
  * Exit. When the process ends normally, exit() releases all leases and ends all waits within 500
- * ms. On Linux, it does so after all exit functions and C++ destructors, which can therefore still
- * use locks. Elsewhere, those that you registered before the first connect run after the release.
- * On every system, such a function can rely on the library to start no more callbacks, although a
- * slow one may still be running. The library starts its threads with the first client, and is never
- * unloaded.
+ * ms. It does so after your exit functions and C++ destructors, which can therefore still use
+ * locks. Outside Linux, that excludes those registered before the library was loaded, those of
+ * other DLLs on Windows, and on macOS the destructors of globals if you link the static library.
+ * An exit function that you registered before the first connect can rely on the library to start no
+ * more callbacks, although a slow one may still be running. The library starts its threads with the
+ * first client, and is never unloaded.
  */
 
 #ifndef FENCELOCK_H

@@ -10,15 +10,18 @@ use fencelock_shared::exit;
 #[cfg(target_os = "linux")]
 #[used]
 #[unsafe(link_section = ".fini_array.65537")]
-static DESTRUCTOR: extern "C" fn() = exit::close_all;
+static RELEASE: extern "C" fn() = exit::close_all;
+
+/// Registers the release while the library loads, because other systems have no later destructors.
+/// On Windows, this section also precedes the C++ constructors of a static program.
+#[cfg(any(target_vendor = "apple", windows))]
+#[used]
+#[cfg_attr(target_vendor = "apple", unsafe(link_section = "__DATA,__mod_init_func,mod_init_funcs"))]
+#[cfg_attr(windows, unsafe(link_section = ".CRT$XCL"))]
+static RELEASE: extern "C" fn() = exit::release_after_later_handlers;
 
 pub(crate) fn release_at_exit() {
-    #[cfg(target_os = "linux")]
-    {
-        // Without a reference, the linker would leave the destructor out of a static program.
-        std::hint::black_box(&DESTRUCTOR);
-        exit::register(exit::begin_exit);
-    }
-    #[cfg(not(target_os = "linux"))]
-    exit::release_at_exit();
+    // Without a reference, the linker would leave the pointer out of a static program.
+    std::hint::black_box(&RELEASE);
+    exit::register(exit::begin_exit);
 }

@@ -21,12 +21,23 @@ static int reply(void) {
     return fgets(line, sizeof line, stdin) ? atoi(line) : 0;
 }
 
+static fencelock_lease *lease;
+
+/* An exit function may still work under a lock, even if it was registered before the connect. */
+static void check_lease(void) {
+    if (lease && fencelock_lease_renew(lease, &err) != FENCELOCK_OK) {
+        fprintf(stderr, "%s\n", fencelock_error_message(err));
+        _Exit(1);
+    }
+}
+
 int main(int argc, char **argv) {
     fencelock_client *client;
     fencelock_lock *lock;
-    fencelock_lease *lease;
     if (argc != 4)
         return 2;
+    if (strcmp(argv[1], "exit") == 0)
+        atexit(check_lease);
     succeed(fencelock_connect(argv[2], &client, &err));
     succeed(fencelock_lock_new(client, argv[3], NULL, &lock, &err));
     if (strcmp(argv[1], "exit") == 0) {

@@ -28,6 +28,12 @@ pub fn register(handler: extern "C" fn()) {
     }
 }
 
+/// Makes the exit of the process call [`close_all`] after all handlers that are registered later,
+/// including that of [`register`]. A library calls this once, as its constructor.
+pub extern "C" fn release_after_later_handlers() {
+    super::system::at_exit(close_all);
+}
+
 /// Calls [`runtime::begin_exit`], as an exit handler.
 pub extern "C" fn begin_exit() {
     run_step(runtime::begin_exit);
