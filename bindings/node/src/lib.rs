@@ -44,15 +44,22 @@ pub fn version() -> &'static str {
 }
 
 /// Writes out the log for the exit of the process. The C library's exit handler then releases all
-/// leases. Without `has_exit_handlers`, this call does so itself.
+/// leases. With `releases_now`, this call does so itself.
 #[napi(catch_unwind)]
-pub fn begin_exit(has_exit_handlers: bool) {
-    if has_exit_handlers {
-        exit::release_at_exit();
-        runtime::begin_exit();
-    } else {
-        runtime::close_all();
+pub fn begin_exit(releases_now: bool) {
+    if releases_now {
+        return runtime::close_all();
     }
+    exit::release_at_exit();
+    #[cfg(target_os = "linux")]
+    {
+        unsafe extern "C" {
+            safe fn at_quick_exit(handler: extern "C" fn()) -> i32;
+        }
+        // On Linux, Bun ends through `quick_exit`, which has handlers of its own.
+        at_quick_exit(exit::close_all);
+    }
+    runtime::begin_exit();
 }
 
 /// Returns the bounds between the buckets of histograms, in seconds.

@@ -124,6 +124,44 @@ ${ending}
   })
 }
 
+// On Windows, `process.exit` reaches no exit handler. Neither does a kill, which stands in for it.
+for (const [pause, state] of [
+  ['await sleep(1)', 'free'],
+  ['', 'held'],
+]) {
+  const title = `g13 as on Windows, an exit ${pause ? 'after' : 'right after'} a new listener`
+  onEach(['redis'], `${title} leaves the lock ${state}`, { skip: SLOW }, async (t, url, name) => {
+    const code = `
+import { writeSync } from 'node:fs'
+import { createRequire } from 'node:module'
+import { setTimeout as sleep } from 'node:timers/promises'
+const [url, name, entry] = process.argv.slice(1)
+const require = createRequire(entry)
+Object.defineProperty(process, 'platform', { value: 'win32' })
+process.reallyExit = () => process.kill(process.pid, 'SIGKILL')
+// Two copies of the package, as under Jest, must not compete for the last place.
+function load() {
+  for (const file of Object.keys(require.cache)) {
+    if (file.endsWith('.js') && !file.endsWith('native.js')) delete require.cache[file]
+  }
+  return require(entry).connect(url)
+}
+const lease = await (await load()).lock(name, { ttl: 600_000 }).acquire()
+await load()
+process.on('exit', () => writeSync(1, lease.held + '\\n'))
+${pause}
+process.exit()
+`
+    const entry = fileURLToPath(new URL('../lib/index.js', import.meta.url))
+    const program = new Program(t, code, url, name, entry)
+    assert.equal(await program.line(), 'true')
+    assert.equal((await program.ended).signal, 'SIGKILL')
+    const client = await connect(url)
+    t.after(() => client.close())
+    assert.equal((await client.inspect(name)).state, state)
+  })
+}
+
 test('an import starts nothing', async (t) => {
   const code = `
 import { createHook } from 'node:async_hooks'
