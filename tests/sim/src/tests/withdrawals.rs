@@ -68,8 +68,8 @@ fn g7_overdue_withdrawals_neither_delay_a_close_nor_outlive_their_client() {
 #[ignore = "slow: make test-core"]
 fn g7_overdue_withdrawals_are_limited_in_number_and_in_rate_slow() {
     run(async |world, client, _| {
-        let (thaw, idle_tasks) = (now() + MINUTE * 2, task_count());
-        fail_in_freeze(world, &client, MINUTE * 2, MINUTE * 600, 4_200).await;
+        let (thaw, idle_tasks) = (now() + SECOND * 20, task_count());
+        fail_in_freeze(world, &client, SECOND * 20, SECOND * 3, 4_200).await;
         sleep(thaw - SECOND - now()).await;
         let kept = task_count() - idle_tasks;
         assert!((4_080..4_120).contains(&kept), "{kept} tasks");
