@@ -53,7 +53,7 @@ impl FromStr for OwnerId {
 }
 
 /// The id of a client: 64 random bits. Backends use it to wake the right client.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) struct ClientId(u64);
 
 impl ClientId {

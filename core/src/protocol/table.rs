@@ -6,6 +6,7 @@
 use std::collections::{HashSet, VecDeque};
 use std::time::Duration;
 
+use self::holders::Holders;
 use crate::diagnostics::info::{HolderInfo, LockInfo, LockState, WaiterInfo};
 use crate::name::Name;
 use crate::protocol::instant::Instant;
@@ -17,11 +18,12 @@ use crate::protocol::owner::{ClientId, OwnerId, OwnerMetadata};
 use crate::protocol::timing::{PollSchedule, Validity, claim_window};
 use crate::token::Token;
 
+mod holders;
+
 /// The holders and waiters of one lock.
 #[derive(Default)]
 pub(crate) struct LockRecord {
-    /// The leases, oldest first.
-    pub(crate) holders: Vec<Holder>,
+    pub(crate) holders: Holders,
     pub(crate) queue: VecDeque<QueueEntry>,
 }
 
@@ -111,16 +113,19 @@ impl LockRecord {
         let now = env.now();
         let alive_until = now.plus(PollSchedule::FAST.waiter_ttl(requester.ttl));
         self.remove_expired(Some(requester.client), env);
-        if let Some(holder) = self.holders.iter_mut().find(|h| h.owner.id == requester.id) {
+        let claim = |holder: &mut Holder| {
             if holder.is_in_cooldown() {
-                return AcquireReply::Gone;
+                return (AcquireReply::Gone, false);
             }
             holder.until = holder.until.max(now.plus(requester.ttl));
-            let token = holder.token;
-            if std::mem::take(&mut holder.is_reserved) {
+            let was_reserved = std::mem::take(&mut holder.is_reserved);
+            (AcquireReply::Granted(holder.token, Validity::FullTtl), was_reserved)
+        };
+        if let Some((reply, was_reserved)) = self.holders.change(requester.id, claim) {
+            if was_reserved {
                 self.extend_reservations(requester.client, now);
             }
-            return AcquireReply::Granted(token, Validity::FullTtl);
+            return reply;
         }
         match self.queue.iter_mut().find(|entry| entry.owner.id == requester.id) {
             Some(waiter) => waiter.alive_until = alive_until,
@@ -165,9 +170,11 @@ impl LockRecord {
     ) -> ReleaseReply {
         self.queue.retain(|entry| entry.owner.id != owner);
         let now = env.now();
-        let held = self.holders.iter_mut().find(|h| h.owner.id == owner && !h.is_in_cooldown());
         let mut reply = ReleaseReply::Lost;
-        if let Some(held) = held {
+        self.holders.change(owner, |held| {
+            if held.is_in_cooldown() {
+                return;
+            }
             let is_valid = now < held.until && token.is_none_or(|token| token == held.token);
             if is_valid {
                 reply = ReleaseReply::Released;
@@ -175,7 +182,7 @@ impl LockRecord {
             held.owner.ttl = Duration::ZERO;
             held.is_reserved = false;
             held.until = if is_valid { now.plus(cooldown) } else { now };
-        }
+        });
         let was_quiet = self.claim_window_end(now).is_none();
         self.remove_expired(None, env);
         self.grant_to_waiters(None, was_quiet, env);
@@ -189,15 +196,14 @@ impl LockRecord {
         env: &impl LockRecordContext,
     ) -> RenewReply {
         let now = env.now();
-        let is_valid =
-            |h: &&mut Holder| h.owner.id == owner && !h.is_in_cooldown() && now < h.until;
-        match self.holders.iter_mut().find(is_valid) {
-            Some(holder) => {
-                holder.until = holder.until.max(now.plus(ttl));
-                RenewReply::Renewed(Validity::FullTtl)
+        let renew = |holder: &mut Holder| {
+            if holder.is_in_cooldown() || holder.until <= now {
+                return RenewReply::Lost;
             }
-            None => RenewReply::Lost,
-        }
+            holder.until = holder.until.max(now.plus(ttl));
+            RenewReply::Renewed(Validity::FullTtl)
+        };
+        self.holders.change(owner, renew).unwrap_or(RenewReply::Lost)
     }
 
     /// Gives an exclusive lease to `to`. The token only changes with the owner id.
@@ -208,25 +214,26 @@ impl LockRecord {
         env: &mut impl LockRecordContext,
     ) -> AcquireReply {
         let now = env.now();
-        let is_valid = |h: &&mut Holder| {
+        let is_valid = |h: &&Holder| {
             [from.owner, to.id].contains(&h.owner.id) && !h.is_in_cooldown() && now < h.until
         };
-        let Some(holder) = self.holders.iter_mut().find(is_valid) else {
-            return AcquireReply::Busy;
+        let owner = self.holders.iter().find(is_valid).map(|holder| holder.owner.id);
+        let transfer = |holder: &mut Holder| {
+            if holder.owner.id != to.id {
+                (holder.token, holder.since, holder.until) = (env.next_token(), now, now);
+                self.queue.iter().for_each(|entry| env.on_lock_changed(&entry.owner));
+            }
+            holder.until = holder.until.max(now.plus(to.ttl));
+            holder.owner = to;
+            AcquireReply::Granted(holder.token, Validity::FullTtl)
         };
-        if holder.owner.id != to.id {
-            (holder.token, holder.since, holder.until) = (env.next_token(), now, now);
-            self.queue.iter().for_each(|entry| env.on_lock_changed(&entry.owner));
-        }
-        holder.until = holder.until.max(now.plus(to.ttl));
-        holder.owner = to;
-        AcquireReply::Granted(holder.token, Validity::FullTtl)
+        owner.and_then(|owner| self.holders.change(owner, transfer)).unwrap_or(AcquireReply::Busy)
     }
 
     /// Ends all leases. Returns false if there were none.
     pub(crate) fn force_release(&mut self, env: &mut impl LockRecordContext) -> bool {
         self.remove_expired(None, env);
-        let revoked = std::mem::take(&mut self.holders);
+        let revoked = self.holders.take_all();
         for holder in &revoked {
             env.on_revoked(&holder.owner);
         }
@@ -251,7 +258,7 @@ impl LockRecord {
     pub(crate) fn info(&self, name: &Name, env: &mut impl LockRecordContext) -> LockInfo {
         let now = env.now();
         let mut holders = Vec::new();
-        for holder in &self.holders {
+        for holder in self.holders.iter() {
             if holder.is_active(env) {
                 let state =
                     if holder.is_in_cooldown() { LockState::Cooldown } else { LockState::Held };
@@ -285,13 +292,11 @@ impl LockRecord {
     /// too, unless it is the `caller`. So a frozen process costs only one claim window.
     fn remove_expired(&mut self, caller: Option<ClientId>, env: &mut impl LockRecordContext) {
         let mut silent_clients = HashSet::new();
-        self.holders.retain(|holder| {
-            let is_active = holder.is_active(env);
-            if !is_active && holder.is_reserved && Some(holder.owner.client) != caller {
+        for holder in self.holders.remove_ended(env.now(), |client| env.is_alive(client)) {
+            if holder.is_reserved && Some(holder.owner.client) != caller {
                 silent_clients.insert(holder.owner.client);
             }
-            is_active
-        });
+        }
         if silent_clients.is_empty() {
             return;
         }
@@ -306,33 +311,28 @@ impl LockRecord {
 
     /// Restarts the claim windows of a client, whose many readers can only claim one at a time.
     fn extend_reservations(&mut self, client: ClientId, now: Instant) {
-        for holder in self.holders.iter_mut().filter(|h| h.is_reserved && h.owner.client == client)
-        {
-            holder.until = holder.until.max(now.plus(claim_window(holder.owner.ttl)));
+        for owner in self.holders.reserved_for(client) {
+            self.holders.change(owner, |holder| {
+                holder.until = holder.until.max(now.plus(claim_window(holder.owner.ttl)));
+            });
         }
     }
 
     /// Returns the end of the newest grant's claim window, if that is still to come.
     fn claim_window_end(&self, now: Instant) -> Option<Instant> {
-        let end = self.holders.last()?.since.plus(claim_window(Duration::MAX));
+        let end = self.holders.iter().next_back()?.since.plus(claim_window(Duration::MAX));
         (now < end).then_some(end)
     }
 
-    /// Returns the smallest of `limit` and the current holders' limits.
-    fn lowest_limit(&self, limit: u32) -> usize {
-        self.holders.iter().map(|h| h.owner.limit).fold(limit, u32::min) as usize
-    }
-
     fn has_capacity(&self, limit: u32) -> bool {
-        self.holders.len() < self.lowest_limit(limit)
+        self.holders.len() < self.holders.lowest_limit(limit)
     }
 
     /// Returns the earliest instant at which a waiter with this limit can be admitted, if no lease
     /// is renewed or released.
     fn earliest_grant_time(&self, limit: u32) -> Option<Instant> {
-        let mut ends: Vec<_> = self.holders.iter().map(|holder| holder.until).collect();
-        ends.sort_unstable();
-        ends.get(ends.len().saturating_sub(self.lowest_limit(limit))).copied()
+        let excess = self.holders.len().saturating_sub(self.holders.lowest_limit(limit));
+        self.holders.nth_expiry(excess)
     }
 
     /// Grants the lock in queue order until the holder limit is reached, and removes dead waiters.
@@ -353,7 +353,7 @@ impl LockRecord {
         env: &mut impl LockRecordContext,
     ) -> Option<Token> {
         let mut requester_token = None;
-        let has_cooldown = self.holders.iter().any(Holder::is_in_cooldown);
+        let has_cooldown = self.holders.has_cooldown();
         let (queue_length, holder_count) = (self.queue.len(), self.holders.len());
         while (has_cooldown || self.has_capacity(NO_LIMIT))
             && let Some(head) = self.queue.front()

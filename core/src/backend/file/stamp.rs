@@ -86,19 +86,20 @@ impl Timestamp {
         // If the wall clock was set back, assume that no time has passed, so that a cooldown never
         // gets longer.
         let passed = Duration::from_micros(self.unix_micros.saturating_sub(written.unix_micros));
-        for holder in record.holders.iter_mut().filter(|holder| holder.is_in_cooldown()) {
-            convert(&mut holder.since, &mut holder.until, passed);
-        }
-        if cfg!(target_os = "linux") && (self.boot == 0 || written.boot == 0) {
-            // The namespaces may differ, and the wall clock may have jumped. A lease must not end
-            // early, so the clock that shows less time counts.
-            let passed = passed.min(written.uptime.until(self.uptime));
-            for holder in record.holders.iter_mut().filter(|holder| !holder.is_in_cooldown()) {
+        // The namespaces may differ, and the wall clock may have jumped. A lease must not end early,
+        // so the clock that shows less time counts.
+        let may_differ = cfg!(target_os = "linux") && (self.boot == 0 || written.boot == 0);
+        let least_passed = passed.min(written.uptime.until(self.uptime));
+        for mut holder in record.holders.take_all() {
+            if holder.is_in_cooldown() {
                 convert(&mut holder.since, &mut holder.until, passed);
+            } else if may_differ {
+                convert(&mut holder.since, &mut holder.until, least_passed);
             }
-            for waiter in &mut record.queue {
-                convert(&mut waiter.since, &mut waiter.alive_until, passed);
-            }
+            record.holders.push(holder);
+        }
+        for waiter in record.queue.iter_mut().filter(|_| may_differ) {
+            convert(&mut waiter.since, &mut waiter.alive_until, least_passed);
         }
     }
 }
@@ -139,7 +140,7 @@ mod tests {
     }
 
     fn seconds_left(line: &str, now: Timestamp) -> u64 {
-        now.uptime.until(read(line, now).holders[0].until).as_secs()
+        now.uptime.until(read(line, now).holders.iter().next().unwrap().until).as_secs()
     }
 
     #[test]
@@ -200,7 +201,7 @@ mod tests {
             for (uptime, left) in [(1_110, 50), (1_010, 50), (1_005, 55), (910, 60)] {
                 let now = stamp(reader, uptime, 5_010);
                 let record = read(&held(writer), now);
-                let ends = [record.holders[0].until, record.queue[0].alive_until];
+                let ends = [record.holders.iter().next().unwrap().until, record.queue[0].alive_until];
                 assert_eq!(ends.map(|end| now.uptime.until(end).as_secs()), [left; 2], "{uptime}");
             }
             assert_eq!(seconds_left(&held(writer), stamp(reader, 1_160, 5_060)), 0);

@@ -96,7 +96,7 @@ fn g5_a_waiter_that_missed_a_claim_keeps_its_entry_and_gets_the_waiter_ttl() {
         expect_queued(record.acquire(rival.clone(), AcquireMode::Poll, env));
     }
     expect_granted(record.acquire(slow, AcquireMode::Poll, env));
-    assert_eq!(record.holders[0].until, env.now.plus(ms(30_000)));
+    assert_eq!(record.holders.iter().next().unwrap().until, env.now.plus(ms(30_000)));
 }
 
 #[test]
@@ -123,7 +123,7 @@ fn g1_no_late_request_shortens_a_lease() {
     record.renew(id, ms(900), env);
     record.renew(id, requester.ttl, env);
     expect_granted(record.acquire(requester, AcquireMode::Poll, env));
-    assert_eq!(record.holders[0].until, env.now().plus(ms(900)));
+    assert_eq!(record.holders.iter().next().unwrap().until, env.now().plus(ms(900)));
 }
 
 /// Returns a lock that these owners have asked for, in order.
