@@ -5,8 +5,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::error::{Error, Result};
+use crate::limits::MAX_NAME_BYTES;
 
-const MAX_NAME_BYTES: usize = 1024;
 /// Lock names must not begin with this prefix, because the backends use it for internal records.
 const RESERVED_PREFIX: &str = "~fl";
 

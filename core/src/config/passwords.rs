@@ -1,11 +1,13 @@
 //! Reads a client's password file, and keeps its passwords out of the text of servers and drivers.
 
+use std::collections::HashSet;
 use std::path::Path;
 use std::sync::Arc;
 
 use super::reloaded::{Reloaded, read_file};
 use super::slips::has_stray_end;
 use crate::error::{Error, ErrorKind, Result};
+use crate::limits::{MAX_CREDENTIAL_BYTES, check_size};
 
 /// The shortest part of a password that is hidden. Servers truncate and escape the text that they
 /// quote, so a search for the whole password isn't enough.
@@ -48,7 +50,10 @@ impl Passwords {
         let path = file.to_owned();
         let load = move || match read_file("password_file", &path)?.trim_end_matches(['\r', '\n']) {
             "" => Err(Error::invalid(format!("password_file {path:?} is empty"))),
-            password => Ok(password.to_owned()),
+            password => {
+                check_size("the password in password_file", password.len(), MAX_CREDENTIAL_BYTES)
+                    .map(|()| password.to_owned())
+            }
         };
         Ok(Passwords { file: Some(Reloaded::new([file], load)?), ..self })
     }
@@ -72,13 +77,14 @@ impl Passwords {
     /// Returns `text` as one line of limited length, with `***` in place of each part of a
     /// password.
     pub(crate) fn hide(&self, text: &str) -> String {
-        let line = to_line(text);
+        let line = to_line(&text.chars().take(MAX_QUOTED_CHARS).collect::<String>());
         let mut is_hidden = vec![false; line.len()];
         let of_file = self.file.as_ref().map(|file| to_line(&file.last()));
         for password in self.fixed.iter().chain(&of_file) {
             let length = password.len().min(MIN_HIDDEN_CHARS);
+            let secrets: HashSet<_> = password.windows(length).collect();
             for (at, part) in line.windows(length).enumerate() {
-                if password.windows(length).any(|secret| secret == part) {
+                if secrets.contains(part) {
                     is_hidden[at..at + length].fill(true);
                 }
             }
@@ -101,9 +107,9 @@ impl std::fmt::Debug for Passwords {
     }
 }
 
-/// Truncates the text, and replaces its control characters with spaces.
+/// Replaces the control characters of a text with spaces.
 fn to_line(text: &str) -> Vec<char> {
-    text.chars().take(MAX_QUOTED_CHARS).map(|c| if c.is_control() { ' ' } else { c }).collect()
+    text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
 
 #[cfg(test)]
@@ -123,5 +129,11 @@ mod tests {
             assert_eq!(passwords.hide(text), shown);
         }
         assert_eq!(passwords.hide(&"x".repeat(100_000)).len(), MAX_QUOTED_CHARS);
+    }
+
+    #[test]
+    fn g10_the_end_of_a_long_token_is_hidden_too() {
+        let passwords = Passwords::default().with(Some(&("x".repeat(8000) + "hunter2")));
+        assert_eq!(passwords.hide("near 'hunter2'"), "near '***'");
     }
 }

@@ -8,6 +8,7 @@ use super::reloaded::anchor;
 use super::replicas::Replicas;
 use super::slips::check_place;
 use crate::error::{Error, ErrorKind, Result};
+use crate::limits::{MAX_CREDENTIAL_BYTES, MAX_PATH_BYTES, check_size};
 use crate::name::Name;
 use crate::options::{ClientOptions, NodeLayout, TTL_RANGE};
 use crate::protocol::timing::PollSchedule;
@@ -154,6 +155,27 @@ impl std::fmt::Debug for Credentials {
 }
 
 impl ClientOptions {
+    /// Rejects a text above its limit, before a parser works on it or a message quotes it.
+    pub(crate) fn check_sizes(&self) -> Result<()> {
+        let text = |text: &Option<String>| text.as_ref().map_or(0, String::len);
+        let path = |path: &Option<PathBuf>| path.as_ref().map_or(0, |it| it.as_os_str().len());
+        [
+            ("prefix", text(&self.prefix), MAX_PATH_BYTES),
+            ("collection", text(&self.collection), MAX_PATH_BYTES),
+            ("root", text(&self.root), MAX_PATH_BYTES),
+            ("username", text(&self.login.user), MAX_CREDENTIAL_BYTES),
+            ("password", text(&self.login.password), MAX_CREDENTIAL_BYTES),
+            ("sentinel_user", text(&self.sentinel.user), MAX_CREDENTIAL_BYTES),
+            ("sentinel_password", text(&self.sentinel.password), MAX_CREDENTIAL_BYTES),
+            ("the path in password_file", path(&self.password_file), MAX_PATH_BYTES),
+            ("the path in tls_ca", path(&self.tls.ca), MAX_PATH_BYTES),
+            ("the path in tls_cert", path(&self.tls.cert), MAX_PATH_BYTES),
+            ("the path in tls_key", path(&self.tls.key), MAX_PATH_BYTES),
+        ]
+        .into_iter()
+        .try_for_each(|(what, size, limit)| check_size(what, size, limit))
+    }
+
     /// Rejects an ambiguous prefix, collection or root among the options that come next to a URL.
     pub(crate) fn reject_slips(&self) -> Result<()> {
         [("prefix", &self.prefix), ("collection", &self.collection), ("root", &self.root)]

@@ -6,6 +6,7 @@ use crate::config::passwords::Passwords;
 use crate::config::settings::{BackendKind, Credentials, Settings};
 use crate::config::slips::{self, check_place_in_url, has_stray_end, trim_blanks};
 use crate::error::{Error, ErrorKind, Result};
+use crate::limits::{self, check_count, check_size};
 use crate::options::{ClientOptions, URL_OPTIONS};
 
 /// The supported URLs, for error messages.
@@ -22,6 +23,7 @@ pub(crate) struct BackendUrl {
 
 impl BackendUrl {
     pub(crate) fn parse(url: &str) -> Result<(BackendUrl, ClientOptions)> {
+        check_size("the URL", url.len(), limits::MAX_URL_BYTES)?;
         let url = trim_blanks(url);
         reject_slips(url)?;
         let Some((scheme, rest)) = url.split_once(':') else {
@@ -47,6 +49,8 @@ impl BackendUrl {
         let url = match whole.split_once('?') {
             None => whole.to_owned(),
             Some((base, query)) => {
+                let count = query.split('&').count();
+                check_count("options in the URL", count, limits::MAX_URL_OPTIONS)?;
                 let mut rest = Vec::new();
                 for pair in query.split('&') {
                     let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
@@ -87,6 +91,8 @@ impl BackendUrl {
             )));
         }
         let url = BackendUrl { scheme, url };
+        url.check_sizes()?;
+        options.check_sizes()?;
         let is_socket = |host: &str| host.starts_with("%2F") || host.starts_with("%2f");
         // An encoded `@` makes the login a part of the host, and messages show hosts.
         if url.hosts_to_check().any(|host| host.contains("%40") && !is_socket(host)) {
@@ -100,6 +106,19 @@ impl BackendUrl {
             ));
         }
         Ok((url, options))
+    }
+
+    fn check_sizes(&self) -> Result<()> {
+        let login = self.split_login().map(|(login, _)| login).unwrap_or_default();
+        for (what, text) in [("the URL's user", login.user), ("the URL's password", login.password)]
+        {
+            let size = percent_decode_str(&text.unwrap_or_default()).count();
+            check_size(what, size, limits::MAX_CREDENTIAL_BYTES)?;
+        }
+        check_count("hosts in the URL", self.hosts_to_check().count(), limits::MAX_HOSTS)?;
+        self.hosts_to_check().try_for_each(|host| {
+            check_size("a host in the URL", host.len(), limits::MAX_HOST_BYTES)
+        })
     }
 
     /// Writes the options `username` and `password` into the URL, so that each backend treats them

@@ -7,6 +7,7 @@ use super::acquire::LockSpec;
 use super::guard::LeaseGuard;
 use crate::config::settings::{BackendKind, Settings};
 use crate::error::{Error, ErrorKind, Result};
+use crate::limits::{MAX_DETACHED_BYTES, check_size};
 use crate::options::LockOptions;
 use crate::protocol::detached::{DetachedLease, checksum};
 use crate::protocol::messages::{LockRequest, Predecessor};
@@ -63,6 +64,7 @@ impl LockSpec {
     /// Returns a lock whose acquire resumes the detached lease. No I/O.
     pub(crate) fn for_resume(text: &str, settings: &Settings) -> Result<Self> {
         let scope = scope(settings)?;
+        check_size("the string of the detached lease", text.len(), MAX_DETACHED_BYTES)?;
         // The message leaves out the text, which may be any secret that was passed by mistake.
         let detached = DetachedLease::decode(text).ok_or_else(|| {
             Error::invalid("the string isn't a detached lease; pass the result of detach unchanged")

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::system::{DirectoryFiles, LockedFile};
 use crate::error::{Error, Result};
+use crate::limits::{MAX_LOCK_FILE_BYTES, check_size};
 
 /// The first delays between attempts to lock a file. Another client holds that lock for only one
 /// operation, which is far shorter than the runtime's timers. So these delays block the thread, as
@@ -95,9 +96,16 @@ impl DirectoryFiles {
 }
 
 /// Returns the first line of a file, or `None` if it has no complete line.
-pub(super) fn first_line(mut file: &File) -> io::Result<Option<String>> {
-    let mut bytes = Vec::new();
-    file.read_to_end(&mut bytes)?;
+pub(super) fn first_line(file: &File) -> io::Result<Option<String>> {
+    let metadata = file.metadata()?;
+    if !metadata.is_file() {
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "it isn't a regular file"));
+    }
+    let size = usize::try_from(metadata.len()).unwrap_or(usize::MAX);
+    check_size("the file", size, MAX_LOCK_FILE_BYTES)
+        .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+    let mut bytes = Vec::with_capacity(size);
+    file.take(MAX_LOCK_FILE_BYTES as u64).read_to_end(&mut bytes)?;
     let Some(end) = bytes.iter().position(|&byte| byte == b'\n') else { return Ok(None) };
     bytes.truncate(end);
     String::from_utf8(bytes).map(Some).map_err(io::Error::other)

@@ -84,7 +84,8 @@ impl DirectoryFiles {
     }
 
     fn open_file(&self, name: &str, flags: OFlags) -> io::Result<File> {
-        let flags = flags | OFlags::CLOEXEC | OFlags::NOFOLLOW;
+        // Without `NONBLOCK`, opening a stray pipe would block the thread.
+        let flags = flags | OFlags::CLOEXEC | OFlags::NOFOLLOW | OFlags::NONBLOCK;
         Ok(openat(&self.0, name, flags, PRIVATE_FILE_MODE)?.into())
     }
 
