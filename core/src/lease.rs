@@ -64,6 +64,12 @@ impl Lease {
         self.0.leases.iter().map(|held| (held.waiter.name.as_str(), held.fencing_token))
     }
 
+    /// Returns the fencing token of one name, without reading all the others. For bindings.
+    #[doc(hidden)]
+    pub fn token_of(&self, name: &str) -> Option<Token> {
+        self.0.leases.get(name).map(|held| held.fencing_token)
+    }
+
     /// Returns the name of the lock. For a lock over several names, returns the one that sorts
     /// first.
     pub fn name(&self) -> &str {

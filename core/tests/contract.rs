@@ -39,7 +39,18 @@ mod contract {
     mod g11_transactions;
     mod g12_travel;
     mod g13_shutdown;
+    #[cfg(feature = "memory")]
+    mod growth;
     mod host_runtimes;
+    #[cfg(all(
+        target_os = "linux",
+        feature = "memory",
+        feature = "file",
+        feature = "redis",
+        feature = "mongodb",
+        feature = "zookeeper"
+    ))]
+    mod limits;
     #[cfg(feature = "redis")]
     mod redis_faults;
     mod scoped_and_lazy;

@@ -39,6 +39,9 @@ impl LeaseSet {
 
     /// Returns a lease that was lost first, if there is one.
     pub(crate) fn find_lost(&self) -> Option<&HeldLease> {
+        if self.is_known_as_held() {
+            return None;
+        }
         self.0.iter().find(|held| held.is_lost() && !held.is_running_out()).map(|held| &**held)
     }
 
@@ -66,7 +69,18 @@ impl LeaseSet {
     }
 
     pub(crate) fn is_held(&self) -> bool {
-        self.0.iter().all(|held| held.is_held())
+        self.is_known_as_held() || self.0.iter().all(|held| held.is_held())
+    }
+
+    fn is_known_as_held(&self) -> bool {
+        let status = self.first().set_status.as_ref();
+        status.is_some_and(|status| status.are_all_held(|| self.deadline()))
+    }
+
+    /// Returns the lease of a name. The leases are sorted by their names.
+    pub(crate) fn get(&self, name: &str) -> Option<&HeldLease> {
+        let index = self.0.binary_search_by_key(&name, |held| held.waiter.name.as_str());
+        Some(&self.0[index.ok()?])
     }
 
     /// Returns the state of the whole set, which is [`LeaseState::Lost`] if any lease is lost.

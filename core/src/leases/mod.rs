@@ -22,6 +22,7 @@ mod overdue;
 pub(crate) mod registry;
 mod release;
 pub(crate) mod retry;
+mod set_status;
 mod single_flight;
 mod travel;
 mod wait;
