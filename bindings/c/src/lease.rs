@@ -76,8 +76,7 @@ pub unsafe extern "C" fn fencelock_lease_token_of(
     value_or(0, || {
         let name = name.required("name")?;
         let lease = pointer::get(lease)?;
-        let found = lease.lease.tokens().find(|(other, _)| *other == name);
-        Ok(found.map_or(0, |(_, token)| token.get()))
+        Ok(lease.lease.token_of(name).map_or(0, fencelock::Token::get))
     })
 }
 

@@ -4,7 +4,7 @@ use std::ffi::{CStr, CString, c_char};
 use std::ptr;
 use std::sync::OnceLock;
 
-use fencelock::{Error, ErrorKind, Result};
+use fencelock::{Error, ErrorKind, MAX_NAMES, Result};
 
 /// A string argument, or null.
 #[derive(Clone, Copy)]
@@ -31,7 +31,7 @@ impl<'a> StrArg<'a> {
     }
 }
 
-/// Returns the strings of an array that the caller passed.
+/// Returns the names in an array that the caller passed.
 ///
 /// # Safety
 ///
@@ -48,7 +48,8 @@ pub(crate) unsafe fn array<'a>(
     }
     // SAFETY: the caller promises this.
     let text = |index| unsafe { StrArg::new(*texts.add(index)) };
-    (0..len).map(|index| text(index).required(what)).collect()
+    // One name above the limit is enough for the core's error.
+    (0..len.min(MAX_NAMES + 1)).map(|index| text(index).required(what)).collect()
 }
 
 pub(crate) fn invalid_argument(message: String) -> Error {

@@ -5,7 +5,7 @@ use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 use std::time::Duration;
 
-use fencelock::LockInfo;
+use fencelock::{LockInfo, shorten_message};
 use serde::Serialize;
 
 use crate::exit::CliError;
@@ -46,7 +46,7 @@ pub(crate) fn report(message: &str) {
 
 /// Prints one line in the background, because a pipe may be full, or Ctrl-S may hold the terminal.
 pub(crate) fn report_in_background(message: &str) -> PendingReport {
-    let line = format!("fencelock: {}\n", escape(message));
+    let line = shorten_message(format!("fencelock: {}\n", escape(message)));
     let (written, is_written) = channel();
     let write = move || {
         // A single call, so that the lines of several processes don't mix.

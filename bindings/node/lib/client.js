@@ -10,6 +10,9 @@ const { Lease } = require('./lease.js')
 const { Lock } = require('./lock.js')
 const { activeTrace } = require('./tracing.js')
 
+/** The core's limit. Checking it here saves the copy of a huge array. */
+const MAX_NAMES = 100_000
+
 const CLIENT_OPTIONS = {
   connectTimeout: check.number,
   requestTimeout: check.number,
@@ -104,6 +107,9 @@ class Client {
 
   lockAll(names, options) {
     if (!Array.isArray(names)) check.wrongType(names, 'names', 'an array of strings')
+    if (names.length > MAX_NAMES) {
+      throw new InvalidArgumentError(`too many names for one lock; expected up to ${MAX_NAMES}`)
+    }
     return this.#lock(
       Array.from(names, (name) => check.text(name, 'name')),
       options,

@@ -2,8 +2,16 @@
 
 const { fromJson } = require('./json.js')
 
+/** As in the core, a longer message loses its middle. */
+const MAX_MESSAGE_CHARS = 3000
+
 /** The base of all errors of this package. */
 class FencelockError extends Error {
+  constructor(message, options) {
+    const cut = () => `${message.slice(0, 1400)}…${message.slice(-1400)}`.toWellFormed()
+    super(message?.length > MAX_MESSAGE_CHARS ? cut() : message, options)
+  }
+
   /** The stable code, the same in every language. */
   get code() {
     return this.constructor.code

@@ -186,3 +186,25 @@ test('g10 a constructor names connect', async () => {
   }
   await client.close()
 })
+
+test('g10 a lock has up to 100,000 names, and a longer array is not read', async () => {
+  const client = await connect('memory:')
+  client.lockAll(Array(100_000).fill('a'))
+  for (const count of [100_001, 2 ** 32 - 1]) {
+    assert.throws(() => client.lockAll(Array(count)), invalid('too many names', 'up to 100000'))
+  }
+})
+
+test('g10 an error of the binding is short, and keeps its advice', async () => {
+  const client = await connect('memory:')
+  assert.throws(
+    () => client.lock('a', { ['🔒'.repeat(500_000)]: 1 }),
+    ({ message }) => message.length <= 3000 && message.isWellFormed() && /expected/.test(message),
+  )
+})
+
+test('the tokens of many names are only converted once', async () => {
+  const lease = await (await connect('memory:')).lockAll(['a', 'b']).acquire()
+  assert.equal(lease.tokens, lease.tokens)
+  await lease.release()
+})

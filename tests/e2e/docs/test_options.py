@@ -90,3 +90,27 @@ def test_schemes() -> None:
     known = {scheme for arm in arms for scheme in re.findall(r'"([a-z+-]+)"', arm)}
     assert len(known) >= 8
     assert set(re.findall(r"`([a-z+-]+):", pages.text(PAGE).split("## URLs")[1])) == known
+
+
+def test_the_bindings_copy_the_limits_of_core() -> None:
+    """The contract tests compare core with the table of limits."""
+    java = "bindings/java/fencelock/src/main/java/dev/fencelock"
+    python = "bindings/python/python/fencelock"
+    for constant, files in {
+        "MAX_NAMES": [
+            f"{python}/_arguments.py",
+            "bindings/node/lib/client.js",
+            f"{java}/LockScope.java",
+            "bindings/java/kotlin/src/main/kotlin/dev/fencelock/kotlin/Fencelock.kt",
+        ],
+        "MAX_NAME_BYTES": [f"{python}/_arguments.py"],
+        "MAX_MESSAGE_[A-Z]+": [
+            f"{python}/_errors.py",
+            "bindings/node/lib/errors.js",
+            f"{java}/Errors.java",
+        ],
+    }.items():
+        pattern = rf"{constant}(?:: usize)? = ([\d_]+)"
+        (in_core,) = re.findall(pattern, code("core/src/limits.rs"))
+        for file in files:
+            assert re.findall(pattern, code(file)) == [in_core], file

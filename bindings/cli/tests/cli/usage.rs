@@ -31,6 +31,22 @@ fn an_error_marks_the_cut_in_a_name_that_is_too_long() {
 }
 
 #[test]
+fn g10_an_error_about_a_huge_argument_is_short_and_shows_no_password() {
+    let (huge, fixture) = ("x".repeat(100_000), Fixture::file());
+    let secret = format!("redis://u:{}@127.0.0.1:1", "hunter2".repeat(10_000));
+    for args in [
+        ["run", "--ttl", &huge, "a"],
+        ["ls", "a", &format!("{huge} {secret}")[..120_000], "a"],
+        ["inspect", "--url", &secret, "a"],
+        ["run", "-n", "a", &huge],
+    ] {
+        let finished = plain(&args, Some(&fixture.url));
+        assert!(finished.code() != 0 && finished.errors.len() <= 3000, "{:.200}", finished.errors);
+        assert!(!finished.errors.contains("hunt"), "{finished:?}");
+    }
+}
+
+#[test]
 fn postgres_is_another_name_of_postgresql() {
     let table = |database| plain(&["fence", database], None).output;
     assert_eq!(table("postgres"), table("postgresql"));

@@ -110,7 +110,8 @@ async function checkJoin({ fence }, transaction) {
 async function acquireMissing({ source, fence, signal }, transaction) {
   if (source.lease !== undefined) return [await source.acquire()]
   const reused = reusableLeases(source, transaction)
-  const missing = source.names.filter((name) => !reused.some(({ names }) => names.includes(name)))
+  const covered = new Set(reused.flatMap(({ names }) => names))
+  const missing = source.names.filter((name) => !covered.has(name))
   if (missing.length === 0) return reused
   const held = await source.subset(missing).acquire(fence.timeLeft(), signal)
   transaction.releases.push(() => source.release(held))

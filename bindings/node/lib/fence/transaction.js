@@ -105,7 +105,8 @@ function newTransaction(adapter, tx) {
 }
 
 function shareName(one, other) {
-  return one.names.some((name) => other.names.includes(name))
+  const others = new Set(other.names)
+  return one.names.some((name) => others.has(name))
 }
 
 module.exports = { newTransaction, shareName }

@@ -10,6 +10,10 @@ from ._wait import LOCK_TIMEOUT, Timeout
 
 Init = TypeVar("Init", bound=Callable[..., None])
 
+# The core's limits.
+MAX_NAMES = 100_000
+MAX_NAME_BYTES = 1024
+
 _HINTS = {
     "blocking": ". Use `lock.acquire(blocking=False)`",
     "blocking_timeout": ". Here, `timeout` limits the wait, and redis-py's `timeout` is `max_hold`",
@@ -31,8 +35,18 @@ def check_option_names(function: str, options: Any, allowed: Iterable[str] = ())
     """Rejects an option that the function doesn't have, as Python does."""
     for name in options.keys() - allowed:
         fix = _HINTS.get(name, "")
-        raise TypeError(f"{function}() got an unexpected keyword argument {name!r}{fix}")
+        raise TypeError(f"{function}() got an unexpected keyword argument {name!r:.200}{fix}")
     return dict(options)
+
+
+def read_names(names: Iterable[str]) -> list[str]:
+    """Reads names up to the first one that the core will reject, so an endless iterator ends."""
+    read = []
+    for name in names:
+        read.append(name)
+        if len(read) > MAX_NAMES or not isinstance(name, str) or len(name) > MAX_NAME_BYTES:
+            break
+    return read
 
 
 def check_timeout(name: str, blocking: object, timeout: Timeout) -> Timeout:
@@ -43,7 +57,7 @@ def check_timeout(name: str, blocking: object, timeout: Timeout) -> Timeout:
         timeout = None
     if blocking is not None and not isinstance(blocking, bool):
         raise TypeError(
-            f'lock "{name}": blocking must be True or False, not {blocking!r}. '
+            f'lock "{name}": blocking must be True or False, not {blocking!r:.200}. '
             "To limit the wait, pass `timeout=`"
         )
     if blocking is False and timeout not in (LOCK_TIMEOUT, None, 0):

@@ -24,7 +24,7 @@ _records: WeakValueDictionary[tuple[Hashable, str], Record] = WeakValueDictionar
 def remember(record: Record, *users: Hashable) -> None:
     """Stores a record under the key of each session, connection or thread that uses it."""
     for user in users:
-        for name in record.lease.tokens:
+        for name in record.lease._tokens:
             _records[user, name] = record
 
 

@@ -12,7 +12,7 @@ public abstract class FencelockException extends RuntimeException {
     private final String code;
 
     FencelockException(String code, String message) {
-        super(Errors.reword(message));
+        super(Errors.reword(Errors.shorten(message)));
         this.code = code;
     }
 

@@ -11,6 +11,9 @@ import java.util.TreeSet;
 final class LockScope {
     private static final int NO_LIMIT = Integer.MAX_VALUE;
 
+    /** The core's limit. It counts repeats, which the core never sees from here. */
+    private static final int MAX_NAMES = 100_000;
+
     private final List<String> names;
     private final int limit;
     private final boolean isSemaphore;
@@ -30,7 +33,13 @@ final class LockScope {
     private static List<String> sorted(Collection<String> names) {
         Objects.requireNonNull(names, "names");
         TreeSet<String> sorted = new TreeSet<>(LockScope::compareBytes);
-        names.forEach(name -> sorted.add(Objects.requireNonNull(name, "name")));
+        int count = 0;
+        for (String name : names) {
+            if (++count > MAX_NAMES) {
+                throw new InvalidArgumentException("too many names for one lock; expected up to " + MAX_NAMES);
+            }
+            sorted.add(Objects.requireNonNull(name, "name"));
+        }
         return Collections.unmodifiableList(new ArrayList<>(sorted));
     }
 

@@ -42,7 +42,7 @@ public class Lease internal constructor(
     public val token: ULong = lease.token()
 
     /** The fencing token of each name, for a lock over several names. */
-    public val tokens: Map<String, ULong> get() = lease.tokens().toSortedMap()
+    public val tokens: Map<String, ULong> by lazy { lease.tokens().toSortedMap() }
 
     /** The owner id, as [Fencelock.inspect] shows it. */
     public val owner: String get() = lease.owner()
