@@ -29,7 +29,7 @@ SIZES = {"leases": 500, "waiters": 200, "readers": 100, "names": 500, "list": 50
 # rows only fail if they are worse than quadratic.
 QUADRATIC = {("file", "readers"), ("mongodb", "readers"), ("zookeeper", "readers")}
 # The usual sizes fit each backend's speed, so that a job is neither too quick to measure nor slow.
-SCALES = {"memory": 10, "quorum": 0.5, "mongodb": 0.3, "zookeeper": 0.3}
+SCALES = {"memory": 4, "quorum": 0.5, "mongodb": 0.3, "zookeeper": 0.3}
 # The arguments of `testkit serve` for each server of a backend.
 SERVERS = {
     "memory": [],

@@ -447,6 +447,7 @@ class LockTest {
             }
             assertFails<InvalidArgumentException> { client.lock("a", maxHold = 0.05.seconds) }
             assertFails<InvalidArgumentException> { client.inspect("") }
+            assertFails<InvalidArgumentException> { client.lockAll(java.util.Collections.nCopies(Int.MAX_VALUE, "a")) }
         }
         val error = assertFails<InvalidArgumentException> { Fencelock.connect() }
         assertTrue("file:" in error.message!!, error.message)
