@@ -326,3 +326,51 @@ fn g4_a_waiter_is_silent_once_its_heartbeat_is_a_second_late() {
         assert_eq!(crowd.end(0, Ending::Granted), sent([next]));
     }
 }
+
+/// Returns the CPU time in which `count` waiters give up, in an order that jumps around.
+#[cfg(target_os = "linux")]
+fn cost_of_leaving(count: u64, are_silent: bool) -> Duration {
+    use rustix::time::{ClockId, clock_gettime};
+    let cpu_time = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap();
+    let mut crowd = Crowd::with_full_window();
+    crowd.join(count, 1, false, at(2_000));
+    crowd.heartbeat(0, if are_silent { 9_000 } else { 1_000 });
+    crowd.heartbeat(0, crowd.now + 1_000);
+    let start = cpu_time();
+    let mut woken = crowd.end(0, Ending::GaveUp);
+    woken.extend(crowd.end(1, Ending::GaveUp));
+    for number in (0..count).map(|n| 2 + n * 7_919 % count) {
+        woken.extend(crowd.heartbeat(number, crowd.now));
+        assert!(crowd.queue.waiters_before(number) < count as usize);
+        woken.extend(crowd.end(number, Ending::GaveUp));
+        if let Some((next, _)) = woken.pop() {
+            woken.extend(crowd.end(next, Ending::GaveUp));
+        }
+    }
+    assert!(crowd.queue.is_empty());
+    cpu_time() - start
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn g4_waiters_that_time_out_together_leave_in_linear_time() {
+    for are_silent in [false, true] {
+        let [few, many] = [500, 10_000].map(|count| cost_of_leaving(count, are_silent));
+        // A quadratic cost would grow by a factor of 400.
+        assert!(many < few * 100, "{few:?} and {many:?}, silent: {are_silent}");
+    }
+}
+
+#[test]
+fn g5_a_silent_waiter_that_returns_has_its_old_place() {
+    let mut crowd = Crowd::with_full_window();
+    crowd.wait(3, 1);
+    for number in 0..2 {
+        crowd.queue.update(number, Stage::Queued, Instant::NEVER);
+    }
+    crowd.heartbeat(4, 5_000);
+    crowd.heartbeat(4, 6_000);
+    assert_eq!(crowd.queue.waiters_before(4), 2);
+    crowd.heartbeat(3, 6_000);
+    assert_eq!(crowd.end(0, Ending::Granted), sent([3]));
+}
