@@ -52,8 +52,8 @@ impl BackendKind {
         if self == BackendKind::MongoDb { 4 } else { 32 }
     }
 
-    /// Returns the most acquires whose first requests a client has in flight, over all names.
-    /// Renewals and releases then never wait behind a long backlog.
+    /// Returns the most acquires of one kind whose first requests a client has in flight, over all
+    /// names. Renewals and releases then never wait behind a long backlog.
     ///
     /// Only backends that write to a majority's disks need a limit.
     pub(crate) fn request_slots(self) -> Option<u16> {
