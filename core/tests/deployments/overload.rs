@@ -1,13 +1,15 @@
-//! A client has more calls than its server answers. All clients have the default options.
+//! A client has more calls than its server answers.
 
 use std::time::{Duration, Instant};
 
 use fencelock::{Client, ErrorKind, Lease, Lock, LockOptions};
+use fencelock_testkit::mongodb::MongoServer;
 use fencelock_testkit::proxy::{Direction, Fault, Proxy};
 use fencelock_testkit::redis::RedisServer;
 use fencelock_testkit::zookeeper::ZooKeeperServer;
-use futures_util::future::try_join_all;
-use tokio::task::block_in_place;
+use futures_util::future::{join_all, try_join_all};
+use mongodb::bson::doc;
+use tokio::task::{JoinHandle, block_in_place};
 use tokio::time::sleep;
 
 use super::slow::mongodb_behind_proxy;
@@ -167,4 +169,56 @@ async fn a_full_semaphore_on_a_healthy_redis_only_gives_leases_and_timeouts() {
         });
         assert!(timeouts > 0);
     }
+}
+
+/// Readers of a free name arrive behind a long batch of new names, and must not wait for its end.
+async fn check_readers_next_to_a_batch(url: &str, proxy: &Proxy) {
+    const READERS: usize = 100;
+    let client = Client::connect(url).await.unwrap();
+    let start = |lock: Lock| {
+        tokio::spawn(async move { lock.acquire().await.unwrap().release().await.unwrap() })
+    };
+    let start_name = |n| start(client.lock(&format!("order/{n}")).unwrap());
+    let reader = client.lock_with("config", LockOptions::new().shared()).unwrap();
+    let done = |calls: &[JoinHandle<()>]| calls.iter().filter(|it| it.is_finished()).count();
+    // This fills the driver's pool.
+    try_join_all((0..64).map(start_name)).await.unwrap();
+    proxy.inject(Direction::Replies, Fault::Delay(ms(100)));
+
+    let batch = Vec::from_iter((0..3_000).map(start_name));
+    wait_until("the batch's start", || async { done(&batch) > 0 }).await;
+    let readers = Vec::from_iter((0..READERS).map(|_| start(reader.clone())));
+    wait_until("the readers", || async { done(&readers) > READERS * 9 / 10 }).await;
+    let names = done(&batch);
+    assert!((32..batch.len() * 2 / 3).contains(&names), "{names} names came first");
+    batch.iter().chain(&readers).for_each(JoinHandle::abort);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g5_a_batch_of_new_names_starves_no_readers_on_mongodb() {
+    let (_set, proxy, url) = mongodb_behind_proxy();
+    check_readers_next_to_a_batch(&url, &proxy).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g5_a_batch_of_new_names_starves_no_readers_on_zookeeper() {
+    let server = block_in_place(ZooKeeperServer::start);
+    let proxy = Proxy::to(server.port());
+    check_readers_next_to_a_batch(&format!("zookeeper://{}/", proxy.host()), &proxy).await;
+}
+
+/// Each release is repeated before its reply arrives, and the small pool sends few batches.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g7_no_release_of_a_burst_fails_on_a_slow_mongodb() {
+    let server = block_in_place(MongoServer::start);
+    let url = format!("mongodb://{}/?maxPoolSize=20", server.host());
+    let client = Client::connect(&url).await.unwrap();
+    let locks = Vec::from_iter((0..1_500).map(|n| client.lock(&format!("job/{n}")).unwrap()));
+    let leases = try_join_all(locks.iter().map(Lock::acquire)).await.unwrap();
+    let writes = ["update", "findAndModify"].as_slice();
+    let slow = doc! { "failCommands": writes, "blockConnection": true, "blockTimeMS": 3_000 };
+    block_in_place(|| server.fail_commands(i32::MAX, slow));
+    let results = join_all(leases.iter().map(Lease::release)).await;
+    let errors = Vec::from_iter(results.into_iter().filter_map(Result::err));
+    assert!(errors.is_empty(), "{} releases failed: {}", errors.len(), errors[0]);
 }
