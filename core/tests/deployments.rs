@@ -11,6 +11,8 @@ mod common;
 
 mod deployments {
     #[cfg(all(feature = "mongodb", feature = "redis", feature = "zookeeper"))]
+    mod first_connection;
+    #[cfg(all(feature = "mongodb", feature = "redis", feature = "zookeeper"))]
     mod frozen;
     #[cfg(all(feature = "mongodb", feature = "redis", feature = "zookeeper"))]
     mod incidents;
@@ -30,6 +32,9 @@ mod deployments {
     mod rotation;
     #[cfg(all(feature = "mongodb", feature = "redis", feature = "zookeeper"))]
     mod saved_files;
+    #[cfg(all(feature = "mongodb", feature = "redis", feature = "zookeeper"))]
+    #[cfg(target_os = "linux")]
+    mod shortage;
     #[cfg(all(feature = "mongodb", feature = "redis", feature = "zookeeper"))]
     mod slow;
     #[cfg(feature = "zookeeper")]

@@ -22,6 +22,10 @@ use crate::diagnostics::ADVICE;
 use crate::diagnostics::guarantees::Guarantee;
 use crate::error::{Error, ErrorKind, Result};
 use crate::protocol::instant::{Instant, stall_grace};
+use crate::runtime::clock::{sleep, with_timeout};
+
+/// The delay between two attempts to connect during a failover.
+const FAILOVER_RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// Returns a backend that connects at its first request.
 pub(crate) fn lazy_backend(
@@ -50,6 +54,30 @@ pub(crate) fn validate_config(
         BackendKind::ZooKeeper => zookeeper::ZooKeeper::new(url, settings, events).map(drop),
         _ => Ok(()),
     }
+}
+
+/// Works like [`connect`], but waits for the end of a failover within the connect timeout. A lazy
+/// client doesn't need this, because its calls retry.
+pub(crate) async fn connect_despite_failover(
+    url: &BackendUrl,
+    settings: &Settings,
+    events: Arc<dyn EventSink>,
+) -> Result<Arc<dyn Backend>> {
+    let due = Instant::now().plus(settings.connect_timeout);
+    let error = match connect(url, settings, events.clone()).await {
+        Err(error) if error.may_be_failover() => error,
+        result => return result,
+    };
+    let retries = async {
+        loop {
+            sleep(FAILOVER_RETRY_DELAY).await;
+            match connect_once(url, settings, events.clone()).await {
+                Err(error) if error.is_transient() => {}
+                result => return result,
+            }
+        }
+    };
+    with_timeout(Instant::now().until(due), retries).await.unwrap_or(Err(error))
 }
 
 /// Connects to the backend of the URL, within the connect timeout. A slow lookup of a host name

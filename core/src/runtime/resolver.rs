@@ -2,7 +2,8 @@
 //!
 //! While the first of two name servers is dead, each lookup takes 5 s, which is longer than any
 //! attempt to connect. So a lookup outlives its attempt, and the client uses the previous addresses
-//! meanwhile. Without previous addresses, the client has to wait, and its timeout grows.
+//! meanwhile. Without previous addresses, the client has to wait, and its timeout grows. A
+//! lookup for which the system can't start a thread is just another slow lookup.
 
 #![cfg_attr(
     any(
@@ -24,14 +25,14 @@ use futures_util::future::Shared;
 use tokio::sync::oneshot;
 
 use super::clock::{Instant, sleep, timeout, with_timeout};
-use super::engine::Engine;
+use super::engine::{Engine, NO_THREAD};
 use crate::error::Error;
 
 /// The age of a lookup at which new connections stop waiting, and use the previous addresses.
 const MAX_WAIT: Duration = Duration::from_millis(250);
 /// The age at which a lookup counts as slow.
 const SLOW: Duration = Duration::from_millis(500);
-/// The age at which another lookup may start, because the system may have had no thread for this one.
+/// The age at which another lookup may start, because this one may never end.
 const STUCK: Duration = Duration::from_secs(30);
 /// The time for which changed addresses need no further lookup. Otherwise, a name whose addresses
 /// rotate would end each new connection.
@@ -55,6 +56,8 @@ struct Host {
     /// The end of the last slow lookup for which no previous addresses could stand in.
     slow_until: Option<Instant>,
     has_last_lookup_failed: bool,
+    /// True until the thread of the latest lookup has started.
+    lacks_thread: bool,
 }
 
 type Lookup = Shared<oneshot::Receiver<Result<Vec<SocketAddr>, Arc<io::Error>>>>;
@@ -120,6 +123,9 @@ impl Resolver {
     /// Adds the [`slow_host`](Self::slow_host), if there is one, to the error's message.
     pub(crate) fn explain(&self, error: Error, since: Instant) -> Error {
         let Some(name) = self.slow_host(since) else { return error };
+        if self.hosts().get(&name).is_some_and(|host| host.lacks_thread) {
+            return error.and(format_args!("; {NO_THREAD}"));
+        }
         error.and(format_args!(
             "; the lookup of the host name {name:?} is slow, so check your name servers"
         ))
@@ -174,14 +180,15 @@ impl Resolver {
             let (sender, receiver) = oneshot::channel();
             let (resolver, name) = (self.clone(), name.to_owned());
             // The engine outlives the caller's runtime, and a binding blocks signals on its threads.
-            Engine::current().ok()?.runtime().spawn_blocking(move || {
+            Engine::current().ok()?.spawn_thread("fencelock-dns", move || {
+                resolver.hosts().entry(name.clone()).or_default().lacks_thread = false;
                 let result = (name.as_str(), 0).to_socket_addrs().map(Vec::from_iter);
                 if let Some(host) = resolver.hosts().get_mut(&name) {
                     host.finish(result.as_deref().ok(), keeps_result);
                 }
                 let _ = sender.send(result.map_err(Arc::new));
             });
-            host.running = Some((receiver.shared(), Instant::now()));
+            (host.running, host.lacks_thread) = (Some((receiver.shared(), Instant::now())), true);
         }
         host.running.clone()
     }

@@ -25,7 +25,10 @@ impl RedisInner {
     pub(super) async fn handshake(&self) -> Result<()> {
         let cluster = match &self.route {
             Route::Single(manager) => {
-                return self.check_server(manager, &self.prefix.permission_test_key()).await;
+                let checked = self.check_server(manager, &self.prefix.permission_test_key()).await;
+                // The URL is right if its sentinels name a primary, even a dead one.
+                let is_named = manager.has_named_primary();
+                return checked.map_err(|it| if is_named { it.mark_failover() } else { it });
             }
             Route::Cluster(cluster) => cluster,
         };
@@ -116,7 +119,7 @@ impl RedisInner {
         self.check_rejections(&rejections)?;
         // A replica rejects WAIT, which says nothing about its primary.
         if !replica_commands.is_empty() && rejections.iter().any(|it| it.contains("READONLY")) {
-            return Err(self.server.unavailable("is a read-only replica; locks need the primary"));
+            return Err(self.server.replica_error());
         }
         self.check_replica_commands(replies.next(), replies.next(), &primary.unwrap_or_default())
     }

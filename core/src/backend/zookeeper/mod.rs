@@ -82,7 +82,11 @@ impl ZooKeeper {
         let zookeeper = Self::new(target, settings, events)?;
         let inner = &zookeeper.inner;
         let session = inner.sessions.get(LockOptions::default().ttl);
-        session.heartbeat().await.map_err(|error| inner.ensemble.translate_error(&error))?;
+        session.heartbeat().await.map_err(|error| match inner.ensemble.server_count {
+            1 => inner.ensemble.translate_error(&error),
+            // The crate reports servers that are electing a leader like servers that are down.
+            _ => inner.ensemble.translate_error(&error).mark_failover(),
+        })?;
         drop(session);
         Ok(zookeeper)
     }

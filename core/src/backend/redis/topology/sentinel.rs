@@ -123,6 +123,10 @@ impl Sentinels {
         }
     }
 
+    pub(crate) fn has_named_primary(&self) -> bool {
+        self.last_primary.borrow().is_some()
+    }
+
     /// Closes the connections permanently.
     pub(crate) fn close(&self) {
         self.members.iter().for_each(|sentinel| sentinel.manager.close());
