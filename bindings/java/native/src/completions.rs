@@ -5,6 +5,7 @@ use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
 use fencelock_shared::log::Severity;
+use fencelock_shared::runtime;
 use jni::EnvUnowned;
 use jni::errors::ThrowRuntimeExAndDefault;
 use jni::objects::{JByteArray, JClass, JLongArray, JObjectArray};
@@ -14,7 +15,11 @@ use crate::call::Reply;
 
 /// The call id that marks a log message. The status of such an entry is the severity.
 const LOG_CALL_ID: jlong = 0;
+/// The longest time for which a log message that Java hasn't written yet delays the next one.
+const MAX_LOG_DELAY: Duration = Duration::from_secs(1);
 
+static IS_LOGGING: Mutex<bool> = Mutex::new(false);
+static LOGGED: Condvar = Condvar::new();
 static QUEUE: Mutex<VecDeque<(jlong, Reply)>> = Mutex::new(VecDeque::new());
 static NOT_EMPTY: Condvar = Condvar::new();
 
@@ -25,13 +30,26 @@ pub(crate) fn push(call_id: jlong, reply: Reply) {
     NOT_EMPTY.notify_one();
 }
 
-/// Queues a log message. This runs on the log's own thread.
+/// Queues a log message after Java has written the previous one, because a slow logger would
+/// otherwise get a thread for each message. This runs on the log's own thread.
 pub(crate) fn log(severity: Severity, message: &str) {
     let status = match severity {
         Severity::Warning => 0,
         Severity::Error => 1,
     };
+    let is_logging = IS_LOGGING.lock().unwrap_or_else(PoisonError::into_inner);
+    // A JVM that has halted writes nothing, and must not wait for that.
+    let must_wait = |is_logging: &mut bool| *is_logging && runtime::check_open().is_ok();
+    let waited = LOGGED.wait_timeout_while(is_logging, MAX_LOG_DELAY, must_wait);
+    *waited.unwrap_or_else(PoisonError::into_inner).0 = true;
     push(LOG_CALL_ID, Reply { status, number: 0, details: Some(message.as_bytes().to_vec()) });
+}
+
+/// Lets the next log message go.
+#[unsafe(no_mangle)]
+extern "system" fn Java_dev_fencelock_Logging_written(_: EnvUnowned<'_>, _: JClass<'_>) {
+    *IS_LOGGING.lock().unwrap_or_else(PoisonError::into_inner) = false;
+    LOGGED.notify_one();
 }
 
 /// Returns the number of log messages so far, including those on their way to this queue.

@@ -40,8 +40,12 @@ final class Logging {
             }
         } finally {
             WRITTEN.incrementAndGet();
+            written();
         }
     }
+
+    /** Tells the native library that it may send the next message. */
+    private static native void written();
 
     /** Waits briefly for the native messages, because daemon threads write them and the JVM may halt next. */
     static void flush() {

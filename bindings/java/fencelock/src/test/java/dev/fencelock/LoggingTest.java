@@ -4,18 +4,22 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.locks.LockSupport;
+import java.util.logging.Filter;
 import java.util.logging.Handler;
 import java.util.logging.LogRecord;
 import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.parallel.Isolated;
 
-/** Tests that a close waits for its warning, because the JVM may halt right afterwards. */
+/** Tests the log with slow handlers. A close waits for its warning, because the JVM may halt right afterwards. */
 @Tag("slow")
 @Isolated
 class LoggingTest {
@@ -53,6 +57,35 @@ class LoggingTest {
     void closeWaitsForItsWarning() {
         Runnable slow = () -> LockSupport.parkNanos(TimeUnit.MILLISECONDS.toNanos(30));
         assertEquals(1, closeWithHandler("slow-log", slow).size());
+    }
+
+    @Test
+    void aSlowHandlerGetsEachWarningOfABurstWithoutAThreadForEach() throws InterruptedException {
+        CountDownLatch missing = new CountDownLatch(1_000);
+        AtomicInteger writing = new AtomicInteger();
+        AtomicInteger mostWriting = new AtomicInteger();
+        Filter filter = Native.LOG.getFilter();
+        Native.LOG.setFilter(record -> {
+            if (record.getMessage().startsWith("lease lost")) {
+                mostWriting.accumulateAndGet(writing.incrementAndGet(), Math::max);
+                LockSupport.parkNanos(TimeUnit.MILLISECONDS.toNanos(5));
+                writing.decrementAndGet();
+                missing.countDown();
+            }
+            return false;
+        });
+        try {
+            Fencelock client = Fencelock.connect("memory:");
+            List<RustLock> held = new ArrayList<>();
+            while (held.size() < missing.getCount()) {
+                held.add(client.acquire("burst/" + held.size()));
+            }
+            client.forceClose();
+            assertTrue(missing.await(60, TimeUnit.SECONDS), missing + " of " + held.size());
+            assertTrue(mostWriting.get() < 5, mostWriting + " threads");
+        } finally {
+            Native.LOG.setFilter(filter);
+        }
     }
 
     @Test
