@@ -201,7 +201,8 @@ mod tests {
             for (uptime, left) in [(1_110, 50), (1_010, 50), (1_005, 55), (910, 60)] {
                 let now = stamp(reader, uptime, 5_010);
                 let record = read(&held(writer), now);
-                let ends = [record.holders.iter().next().unwrap().until, record.queue[0].alive_until];
+                let ends =
+                    [record.holders.iter().next().unwrap().until, record.queue[0].alive_until];
                 assert_eq!(ends.map(|end| now.uptime.until(end).as_secs()), [left; 2], "{uptime}");
             }
             assert_eq!(seconds_left(&held(writer), stamp(reader, 1_160, 5_060)), 0);
