@@ -120,7 +120,7 @@ impl Lease {
 
     /// Checks that you still hold the lock, without any I/O. Call it between steps of your work.
     ///
-    /// If the server forgets the lock, this check passes until the next renewal. Before an
+    /// If the server forgets the lock, this check can still pass for a while. Before an
     /// irreversible step, call [`renew`](Self::renew) instead.
     ///
     /// # Errors

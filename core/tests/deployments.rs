@@ -23,6 +23,8 @@ mod deployments {
     #[cfg(feature = "mongodb")]
     mod mongodb;
     #[cfg(all(feature = "mongodb", feature = "redis", feature = "zookeeper"))]
+    mod notice;
+    #[cfg(all(feature = "mongodb", feature = "redis", feature = "zookeeper"))]
     mod outages;
     #[cfg(all(feature = "mongodb", feature = "redis", feature = "zookeeper"))]
     mod overload;

@@ -130,7 +130,7 @@ pub extern "C" fn fencelock_lease_is_lost(lease: *const fencelock_lease) -> bool
 }
 
 /// Fails if you don't hold the lock now. Call this function between two steps of the work. No I/O.
-/// If the server forgets the lock, this check passes until the next renewal.
+/// If the server forgets the lock, this check can still pass for a while.
 ///
 /// @param lease The lease.
 /// @param[out] err See fencelock_error.

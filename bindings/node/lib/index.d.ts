@@ -429,7 +429,7 @@ export class Lease implements AsyncDisposable, Disposable {
 
   /**
    * Throws LockLostError unless the lock is held. Use it between two steps of your work. No I/O.
-   * If the server forgets the lock, this check passes until the next renewal, so await `renew()`
+   * If the server forgets the lock, this check can still pass for a while, so await `renew()`
    * before an irreversible step.
    */
   check(): void

@@ -77,6 +77,11 @@ impl BackendKind {
         !matches!(self, BackendKind::Memory | BackendKind::File)
     }
 
+    /// Returns true if the backend must be asked to [watch](crate::backend::Backend::watch) a lease.
+    pub(crate) fn has_watches(self) -> bool {
+        matches!(self, BackendKind::Redis | BackendKind::MongoDb)
+    }
+
     /// Returns true if leases are tied to a session that the backend keeps alive.
     ///
     /// The watchdog doesn't renew such leases. The backend extends them through

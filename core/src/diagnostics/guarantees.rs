@@ -11,8 +11,8 @@ pub(crate) const SYNCHRONIZE_CLOCKS: &str =
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Guarantee {
-    /// The kind of risk: `restart`, `memory`, `failover`, `outage`, `clock`, `sessions`, `reach`
-    /// or `tls`.
+    /// The kind of risk: `restart`, `memory`, `failover`, `outage`, `clock`, `sessions`,
+    /// `notice`, `reach` or `tls`.
     pub subject: &'static str,
     /// Indicates whether locks are safe from this risk.
     pub safety: Safety,
@@ -67,6 +67,20 @@ impl Guarantee {
         let text = "The server's certificate is not checked, so an attacker on the network can read the password and break locks.";
         Guarantee::new("tls", Safety::Risk, text)
             .with_remedy("replace ssl_cert_reqs=none with fl.tls_ca=FILE")
+    }
+
+    /// Returns the guarantee of a server that reports dropped leases.
+    pub(crate) fn prompt_notice() -> Self {
+        let text = "If the server drops a lease that is at least 0.25 s old, as at a forced release, its holder finds out at once.";
+        Guarantee::new("notice", Safety::Safe, text)
+    }
+
+    /// Returns the guarantee of a server that doesn't report dropped leases, for this reason.
+    pub(crate) fn late_notice(reason: &str) -> Self {
+        let text = format!(
+            "If the server drops a lease, as at a forced release, its holder only finds out at its next renewal, because {reason}."
+        );
+        Guarantee::new("notice", Safety::Safe, text)
     }
 
     /// Merges the guarantees of several servers, keeping the worst one per subject.

@@ -8,6 +8,8 @@ use crate::protocol::instant::Instant;
 
 /// The longest outage that a call without a timeout tolerates.
 pub(crate) const RETRY_TIME: Duration = Duration::from_secs(30);
+/// The age from which the server reports the loss of a lease. A shorter lease pays nothing for that.
+pub(crate) const WATCH_DELAY: Duration = Duration::from_millis(250);
 /// The delay after a failed request. Each further failure doubles it, up to [`MAX_BACKOFF`].
 pub(crate) const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
 pub(crate) const MAX_BACKOFF: Duration = Duration::from_secs(1);

@@ -142,6 +142,7 @@ pub(crate) async fn inject(world: Rc<World>, fault: Fault) {
         Fault::FlushAll => {
             world.servers().nodes[storage].redis.flush_count += 1;
             replace_data(&world, storage, Data::new());
+            world.servers().nodes[storage].report_changes(plan.hints);
         }
         Fault::FlushScripts => world.servers().nodes[storage].redis.scripts.clear(),
         Fault::OutOfMemory => {

@@ -10,6 +10,7 @@
 //!
 //! 1. A storm of faults:
 //!    - links: cuts, resets, late requests, late and lost replies, lost pushes
+//!    - hints at a loss, in two of five histories and in all phases: lost, repeated and invented ones
 //!    - clients: pauses, crashes, clocks that drift
 //!    - servers: freezes, failovers, restarts with all, old or no data, `FLUSHALL`, full memory,
 //!      missing permissions, clocks that drift or jump
@@ -72,6 +73,7 @@ mod scenarios;
 mod servers;
 #[cfg(test)]
 mod tests;
+mod tracking;
 mod travel;
 mod turns;
 mod workload;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::executor::{chance, pick, random};
 use crate::faults::Fault;
+use crate::tracking::Hints;
 
 /// The names of the locks.
 pub(crate) const NAMES: [&str; 3] = ["a", "b", "c"];
@@ -69,6 +70,7 @@ pub(crate) struct Plan {
     pub(crate) has_default_replicas: bool,
     /// True if the sentinels allow `SENTINEL MASTER`.
     pub(crate) has_sentinel_state: bool,
+    pub(crate) hints: Hints,
     pub(crate) clients: usize,
     pub(crate) names: &'static [&'static str],
     /// The shortest ttl. Most other times are fractions or multiples of it.
@@ -131,6 +133,11 @@ impl Plan {
             has_auto_replicas,
             has_default_replicas: has_auto_replicas && seed % 16 != 10,
             has_sentinel_state: !seed.is_multiple_of(3),
+            hints: match seed % 5 {
+                0 | 1 => Hints::Exact,
+                2 | 3 => Hints::Unreliable,
+                _ => Hints::Rejected,
+            },
             clients: pick(&[2, 3, 3, 4]),
             names: &NAMES[..pick(&[1, 1, 2, 3])],
             ttl,

@@ -19,6 +19,7 @@ use crate::executor::{Process, cancel_after, chance, now, pick, sleep, sleep_unt
 use crate::outages::{GRACE_PERIOD, RECONNECT_ROUND_TRIPS};
 use crate::plan::Topology;
 use crate::redis::Data;
+use crate::tracking::Hints;
 use crate::workload::{self, FOREVER};
 use crate::world::{World, trace};
 use crate::{network, servers};
@@ -477,9 +478,13 @@ async fn deletion(world: &Rc<World>, holder: &Program, rival: &Program) {
         world.servers().nodes[primary].redis.flush_count += 1;
     }
     set_primary_data(world, data);
-    network::with_link(holder.process, primary, |link| {
-        link.connections().iter().for_each(|it| it.lose_all_and_close_at(now()));
-    });
+    if world.plan.hints == Hints::Exact && chance(0.5) {
+        world.servers().nodes[primary].report_changes(Hints::Exact);
+    } else {
+        network::with_link(holder.process, primary, |link| {
+            link.connections().iter().for_each(|it| it.lose_all_and_close_at(now()));
+        });
+    }
     sleep(notice(world)).await;
     assert!(holder.process.enter(|| lease.is_lost()), "late loss: the holder didn't ask again");
     let (began, is_free) = (now(), rival.run(async |client| is_free(&client, name).await).await);

@@ -12,6 +12,7 @@ use crate::host::EPOCH;
 use crate::network::{self, Pipe, Socket};
 use crate::plan::{Drift, Plan, Topology, random_clock_rate};
 use crate::redis::{Data, Frame, Redis};
+use crate::tracking::{Hints, Tracking};
 use crate::world::World;
 
 /// The time after which `replicas=auto` stops waiting for a silent replica, on the fastest clock.
@@ -34,6 +35,7 @@ pub(crate) struct Servers {
     /// `replicas=auto` may stop waiting for it. It is zero for a server without a replica.
     pub(crate) grants_replicated_at: BTreeMap<String, Time>,
     pub(crate) request_count: u64,
+    pub(crate) script_count: u64,
 }
 
 pub(crate) struct Node {
@@ -52,6 +54,7 @@ pub(crate) struct Node {
     /// The states that the node had before each loss of data since its last vote.
     pub(crate) lost_states: Vec<Data>,
     subscribers: Vec<(String, Pipe)>,
+    tracking: Tracking,
 }
 
 /// A sentinel's view of the primary.
@@ -101,6 +104,11 @@ impl Node {
         self.redis.set_clock(self.read_clock());
     }
 
+    /// Tells the clients about the changes of their tracked keys.
+    pub(crate) fn report_changes(&mut self, hints: Hints) {
+        self.tracking.report_changes(&self.redis.data, hints);
+    }
+
     /// Returns true if a server of a quorum remembers that it has been in service.
     pub(crate) fn has_status(&self) -> bool {
         self.redis.data.get("fencelock:~fl1:m").is_some_and(|status| status.text.starts_with("in "))
@@ -125,6 +133,7 @@ impl Servers {
             snapshots: Vec::new(),
             lost_states: Vec::new(),
             subscribers: Vec::new(),
+            tracking: Tracking::default(),
         };
         let nodes = (0..plan.servers).map(new_node).collect();
         let mut servers = Servers {
@@ -136,6 +145,7 @@ impl Servers {
             epoch: 0,
             grants_replicated_at: BTreeMap::new(),
             request_count: 0,
+            script_count: 0,
         };
         if plan.topology == Topology::Sentinel {
             servers.attach_replica();
@@ -275,6 +285,7 @@ pub(crate) fn start(world: &Rc<World>, index: usize) {
     node.redis = node.redis.restarted(process.0 as u64, node.read_clock());
     (node.process, node.unreachable_since) = (process, None);
     node.subscribers.clear();
+    node.tracking = Tracking::default();
     let world = world.clone();
     let accept = move |socket| drop(process.spawn(serve(world.clone(), index, socket)));
     network::listen(index, Rc::new(accept));
@@ -323,10 +334,12 @@ fn execute(
 ) -> Frame {
     let mut servers = world.servers();
     servers.request_count += 1;
+    servers.script_count += u64::from(request[0].starts_with("EVAL"));
     let node = &mut servers.nodes[index];
     let text = |text: &str| Frame::Text(text.into());
     match request[0].as_str() {
-        "AUTH" => return Frame::Status("OK".into()),
+        "AUTH" | "HELLO" => return Frame::Status("OK".into()),
+        "CLIENT" => return node.tracking.enable(connection, world.plan.hints),
         "SENTINEL" => return servers.reply_as_sentinel(index, &request[1], &world.plan),
         "ROLE" => return servers.reply_to_role(index),
         "SUBSCRIBE" if node.redis.denied_command != Some("SUBSCRIBE") => {
@@ -342,14 +355,21 @@ fn execute(
     node.remove_expired_keys();
     world.record(&node.redis, request);
     let write_count = node.redis.write_count;
-    let reply = node.redis.execute(request);
+    let mut reply = node.redis.execute(request);
+    node.report_changes(world.plan.hints);
+    let is_tracked = !matches!(reply, Frame::Error(_))
+        && node.tracking.track(connection, request, &node.redis.data);
+    if is_tracked && world.plan.hints == Hints::Unreliable && chance(0.3) {
+        reply = Frame::Nil;
+    }
     if matches!(&reply, Frame::Array(reply) if reply.first() == Some(&text("granted"))) {
         node.lost_states.clear();
     }
     for (channel, message) in std::mem::take(&mut node.redis.published) {
-        let message = Frame::texts(["message", &channel, &message]).encode();
-        let subscribers = node.subscribers.iter().filter(|(subscribed, _)| *subscribed == channel);
-        subscribers.for_each(|(_, pipe)| pipe.send(message.clone()));
+        for (_, pipe) in node.subscribers.iter().filter(|(subscribed, _)| *subscribed == channel) {
+            let frame = if node.tracking.is_enabled(pipe) { Frame::Push } else { Frame::Array };
+            pipe.send(frame(["message", &channel, &message].map(text).into()).encode());
+        }
     }
     if node.redis.write_count > write_count {
         if chance(0.2) {

@@ -1,4 +1,4 @@
-//! The change stream that notifies a client of handovers. One stream serves all the client's locks.
+//! The change stream that notifies a client of handovers and losses. One stream serves all its locks.
 //!
 //! Events only save time, because the [`LockMonitor`] finds each handover too. This module sends
 //! `getMore` itself, because the driver's cursor wouldn't notice a connection that died silently.
@@ -28,10 +28,12 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The delay between two streams.
 const REOPEN_DELAY: Duration = Duration::from_millis(250);
+/// The further delay after a failure while only holders want events, which spares a slow server.
+const HOLDERS_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// The delay before trying again after the server has rejected the change stream.
 const REJECTED_STREAM_RETRY_DELAY: Duration = Duration::from_secs(60);
 
-/// Keeps a stream open while waiters want events, until `closed` is cancelled.
+/// Keeps a stream open while waiters or holders want events, until `closed` is cancelled.
 ///
 /// Don't drop this future. Only the server's reply names a new cursor, and a cursor that isn't
 /// killed occupies megabytes on the server for ten minutes.
@@ -42,26 +44,44 @@ pub(super) async fn run(monitor: &LockMonitor, closed: &CancellationToken) {
             let error = monitor.store.translate_error(&cause);
             if cause.is_standalone_server() {
                 return;
-            } else if cause.is_change_stream_rejected() {
+            }
+            let has_waiters = monitor.waiters().wants_events();
+            if cause.is_change_stream_rejected() && has_waiters {
                 tracing::warn!(target: ADVICE, %error, "cannot watch the collection; waiters poll it instead");
                 delay = REJECTED_STREAM_RETRY_DELAY;
             } else {
                 tracing::debug!(%error, "no change stream");
+                let is_rejected = cause.is_change_stream_rejected();
+                let pause =
+                    if is_rejected { REJECTED_STREAM_RETRY_DELAY } else { HOLDERS_RETRY_DELAY };
+                closed.run_until_cancelled(timeout(pause, monitor.handovers_wanted())).await;
             }
         }
         closed.run_until_cancelled(sleep(delay)).await;
     }
 }
 
-async fn open_and_read(
-    monitor: &LockMonitor,
-    closed: &CancellationToken,
-) -> Result<(), RequestError> {
+/// Opens a stream and closes it again, to find out if the server offers one.
+pub(super) async fn probe(monitor: &LockMonitor) -> Result<(), RequestError> {
+    kill_cursor(monitor, open(monitor).await?.cursor).await;
+    Ok(())
+}
+
+async fn open(monitor: &LockMonitor) -> Result<ChangeStream<'_>, RequestError> {
     let pool = monitor.store.login.pool();
     let session = pool.database.client().start_session().causal_consistency(false).await?;
     let mut stream = ChangeStream { monitor, pool, session, cursor: 0 };
     stream.fetch(open_command(monitor), monitor.request_timeout + REPLY_TIMEOUT).await?;
+    Ok(stream)
+}
+
+async fn open_and_read(
+    monitor: &LockMonitor,
+    closed: &CancellationToken,
+) -> Result<(), RequestError> {
+    let mut stream = open(monitor).await?;
     monitor.waiters().has_stream = true;
+    monitor.holders.names().iter().for_each(|name| monitor.holders.mark_changed(name));
     let result = stream.read_events(closed).await;
     monitor.waiters().has_stream = false;
     kill_cursor(monitor, stream.cursor).await;
@@ -110,7 +130,7 @@ impl ChangeStream<'_> {
         let events = cursor.get_array("nextBatch").or_else(|_| cursor.get_array("firstBatch"));
         for event in events.into_iter().flatten().filter_map(Bson::as_document) {
             if let Ok(name) = Name::new(event.get_str("name").unwrap_or_default()) {
-                self.monitor.wake_announced(&name, event);
+                self.monitor.on_event(&name, event);
             }
         }
         Ok(())
@@ -123,7 +143,7 @@ async fn kill_cursor(monitor: &LockMonitor, cursor: i64) {
     let _ = timeout(monitor.request_timeout, store.run_command(command)).await;
 }
 
-/// Returns the command that opens the stream. Its filter matches only waiters of this client.
+/// Returns the command that opens the stream. Its filter matches this client and all deletions.
 fn open_command(monitor: &LockMonitor) -> RawDocumentBuf {
     let mentions_client = || rawdoc! { "$regex": format!(" {}:", monitor.client) };
     rawdoc! {
@@ -132,6 +152,7 @@ fn open_command(monitor: &LockMonitor) -> RawDocumentBuf {
             { "$changeStream": {} },
             { "$match": { "$or": [
                 { "updateDescription.updatedFields.w": mentions_client() },
+                { "operationType": "delete" },
                 // The server may report a pipeline update as a replacement.
                 {
                     "operationType": { "$in": ["replace", "insert"] },

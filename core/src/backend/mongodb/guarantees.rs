@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mongodb::bson::{Document, rawdoc};
 
-use super::MongoDbInner;
+use super::{MongoDbInner, change_stream};
 use crate::diagnostics::describe::HumanDuration;
 use crate::diagnostics::guarantees::{Guarantee, SYNCHRONIZE_CLOCKS, Safety};
 use crate::error::Result;
@@ -25,10 +25,26 @@ impl MongoDbInner {
             Safety::Safe,
             "A restart keeps all locks, because each write waits for the journal.",
         );
-        Ok([Some(restart), Some(check_outage_tolerance(&hello)), clock]
-            .into_iter()
-            .flatten()
-            .collect())
+        let (outage, notice) = (check_outage_tolerance(&hello), self.notice_guarantee().await);
+        Ok([Some(restart), Some(outage), clock, Some(notice)].into_iter().flatten().collect())
+    }
+
+    async fn notice_guarantee(&self) -> Guarantee {
+        match change_stream::probe(&self.monitor).await {
+            Ok(()) => Guarantee::prompt_notice(),
+            Err(error) if error.is_standalone_server() => {
+                Guarantee::late_notice("a standalone server has no change streams")
+                    .with_remedy("use a replica set")
+            }
+            Err(error) if error.is_change_stream_rejected() => {
+                Guarantee::late_notice("the server rejects the change stream")
+                    .with_remedy("give the user the action changeStream on the collection")
+            }
+            Err(_) => {
+                let text = "The server didn't open a change stream in time.";
+                Guarantee::new("notice", Safety::Unknown, text)
+            }
+        }
     }
 }
 

@@ -17,9 +17,10 @@ use super::error::RequestError;
 use super::pipeline::to_raw_document;
 use super::store::Store;
 use super::waiters::{LockSnapshot, Position, READ_INTERVAL, Read, WaiterTable};
-use crate::backend::{EventSink, reply_within};
+use crate::backend::watch_list::WatchList;
+use crate::backend::{EventSink, Watch, reply_within};
 use crate::name::Name;
-use crate::protocol::messages::LockRequest;
+use crate::protocol::messages::{LockRequest, Renewal};
 use crate::protocol::owner::{ClientId, OwnerId};
 use crate::runtime::clock::Instant;
 
@@ -32,7 +33,8 @@ pub(super) struct LockMonitor {
     pub(super) client: ClientId,
     /// The limit for a read. It is the retry interval, because reads don't wait for replication.
     pub(super) request_timeout: Duration,
-    events: Arc<dyn EventSink>,
+    pub(super) events: Arc<dyn EventSink>,
+    pub(super) holders: Arc<WatchList>,
     waiters: Mutex<WaiterTable>,
     waiters_changed: Notify,
 }
@@ -44,8 +46,8 @@ impl LockMonitor {
         client: ClientId,
         request_timeout: Duration,
     ) -> Self {
-        let (waiters, waiters_changed) = Default::default();
-        LockMonitor { store, client, request_timeout, events, waiters, waiters_changed }
+        let (holders, waiters, waiters_changed) = Default::default();
+        LockMonitor { store, client, request_timeout, events, holders, waiters, waiters_changed }
     }
 
     pub(super) fn waiters(&self) -> MutexGuard<'_, WaiterTable> {
@@ -56,6 +58,24 @@ impl LockMonitor {
     pub(super) fn watch(&self, waiter: &LockRequest, position: Position) {
         self.waiters().insert(waiter, position, Instant::now());
         self.waiters_changed.notify_waiters();
+    }
+
+    /// Watches a long lease; see `holders.rs`.
+    pub(super) fn watch_holder(&self, lease: Renewal) -> Watch {
+        let watch = self.holders.add(lease);
+        self.waiters_changed.notify_waiters();
+        watch
+    }
+
+    /// Acts on an event of the change stream. Only a deletion lacks the field `w`.
+    pub(super) fn on_event(&self, name: &Name, event: &Document) {
+        self.wake_announced(name, event);
+        let named = event.get_str("w").map(|text| document::waiters_of_client(text, self.client));
+        for owner in self.holders.leases(name).iter().map(|lease| lease.waiter.owner) {
+            if named.as_ref().ok().is_none_or(|owners| owners.contains(&owner)) {
+                self.events.on_loss_suspected(owner);
+            }
+        }
     }
 
     /// Wakes this client's waiters in the field `w` of an event or a reply.
@@ -71,11 +91,20 @@ impl LockMonitor {
         }
     }
 
-    /// Waits until a waiter is near the head of its queue.
+    /// Waits until a waiter is near the head of its queue, or a lease is watched.
     pub(super) async fn events_wanted(&self) {
+        self.wait_until(|| self.waiters().wants_events() || !self.holders.is_empty()).await;
+    }
+
+    /// Waits until a waiter is near the head of its queue.
+    pub(super) async fn handovers_wanted(&self) {
+        self.wait_until(|| self.waiters().wants_events()).await;
+    }
+
+    async fn wait_until(&self, condition: impl Fn() -> bool) {
         loop {
             let changed = self.waiters_changed.notified();
-            if self.waiters().wants_events() {
+            if condition() {
                 return;
             }
             changed.await;

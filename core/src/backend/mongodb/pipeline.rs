@@ -326,6 +326,9 @@ fn admit_waiters_stages() -> [Document; 4] {
     let handed_over = doc! { "$filter": {
         "input": "$_granted", "cond": { "$eq": ["$$this.v.k", "hand"] },
     } };
+    let revoked = doc! { "$filter": {
+        "input": "$_expired", "cond": { "$gt": ["$$this.v.u", "$$NOW"] },
+    } };
     let positions = doc! { "$range": [0, "$_admitted"] };
     let if_any = |then: Document, otherwise: &str| {
         doc! { "$cond": [{ "$eq": ["$_admitted", 0] }, otherwise, then] }
@@ -358,7 +361,7 @@ fn admit_waiters_stages() -> [Document; 4] {
         } },
         doc! { "$set": {
             "_holders": { "$concatArrays": ["$_holders", "$_granted"] },
-            "w": waiter_references(handed_over),
+            "w": waiter_references(doc! { "$concatArrays": [handed_over, revoked] }),
         } },
     ]
 }

@@ -170,6 +170,18 @@ impl RedisInner {
     }
 }
 
+/// Returns the time in which a holder finds out about a dropped lease.
+pub(super) fn notice_guarantee(is_tracked: Option<bool>) -> Guarantee {
+    match is_tracked {
+        Some(true) => Guarantee::prompt_notice(),
+        Some(false) => Guarantee::late_notice("the server rejects HELLO or CLIENT TRACKING")
+            .with_remedy(
+                "use Redis 6 or later without a proxy, and give the user +client|tracking",
+            ),
+        None => unknown("notice", "whether it tells holders about a dropped lock"),
+    }
+}
+
 fn unknown(subject: &'static str, what: &str) -> Guarantee {
     Guarantee::new(subject, Safety::Unknown, format!("The server doesn't report {what}."))
 }

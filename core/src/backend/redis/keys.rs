@@ -97,12 +97,21 @@ impl Prefix {
 
     /// Extracts the lock name from a lock key or a queue key. Returns `None` for any other key.
     pub(super) fn parse_lock_name(&self, key: &[u8]) -> Option<Name> {
+        self.parse_name(key, "q:{")
+    }
+
+    /// Extracts the lock name from a lock key or a key of shared leases.
+    pub(super) fn parse_held_name(&self, key: &[u8]) -> Option<Name> {
+        self.parse_name(key, "l:{")
+    }
+
+    fn parse_name(&self, key: &[u8], kind: &str) -> Option<Name> {
         let rest = std::str::from_utf8(key).ok()?.strip_prefix(&self.0)?;
         if !rest.starts_with(RESERVED_PREFIX) {
             return Name::new(rest).ok();
         }
         let (_tag, name) =
-            rest.strip_prefix(HELPER_KEY_PREFIX)?.strip_prefix("q:{")?.split_once("}:")?;
+            rest.strip_prefix(HELPER_KEY_PREFIX)?.strip_prefix(kind)?.split_once("}:")?;
         Name::new(name).ok()
     }
 }

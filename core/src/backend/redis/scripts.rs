@@ -32,6 +32,7 @@ pub(crate) static TRANSFER: ForkSafeLazy<Script> =
 pub(crate) static FORCE_RELEASE: ForkSafeLazy<Script> =
     script!("lua/common.lua", "lua/queue.lua", "lua/force_release.lua");
 pub(crate) static INSPECT: ForkSafeLazy<Script> = script!("lua/inspect.lua");
+pub(crate) static WATCH: ForkSafeLazy<Script> = script!("lua/watch.lua");
 
 /// The scripts of a quorum.
 pub(crate) mod quorum {

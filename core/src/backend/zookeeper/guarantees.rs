@@ -19,6 +19,7 @@ impl ZooKeeperInner {
         Ok(vec![
             check_session_timeout(requested, granted),
             check_outage_tolerance(self.ensemble.server_count),
+            Guarantee::prompt_notice(),
         ])
     }
 }

@@ -1,6 +1,7 @@
 //! The life cycle of a waiter's node. A background task owns the node from creation to deletion,
 //! even if the caller has stopped waiting.
 
+use std::convert::Infallible;
 use std::future::pending;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,6 +22,7 @@ use crate::backend::EventSink;
 use crate::options::NodeLayout;
 use crate::protocol::messages::{AcquireMode, LockRequest, ReleaseReply};
 use crate::protocol::owner::OwnerId;
+use crate::protocol::timing::WATCH_DELAY;
 use crate::runtime::clock::Instant;
 use crate::token::Token;
 
@@ -281,6 +283,7 @@ impl NodeTask<'_> {
                     () = self.node.deleted_externally.cancelled() => {
                         self.set_state(NodeState::Gone);
                     }
+                    never = self.watch_own_node(&path) => match never {},
                 }
                 self.node.releasing.cancelled().await;
                 None
@@ -374,6 +377,22 @@ impl NodeTask<'_> {
                 }
             }
         }
+    }
+
+    /// Checks a long lease as soon as its node may be gone. After a failure, a heartbeat finds a loss.
+    async fn watch_own_node(&self, path: &str) -> Infallible {
+        tokio::time::sleep(WATCH_DELAY).await;
+        let deleted = async { self.wait_until_deleted(path.to_owned()).await.ok() };
+        // This read follows the watch, which may be on a successor's node with the same path.
+        let replaced = async { self.node.check_identity(self.session()).await.err() };
+        tokio::select! {
+            biased;
+            Some(()) = deleted => {}
+            Some(RequestError::NoNode) = replaced => {}
+            else => pending().await,
+        }
+        let _ = self.heartbeat.check_held_node(self.node).await;
+        pending().await
     }
 
     /// Waits until the node at `path` is deleted. Sets a new watch after each reconnect, because a

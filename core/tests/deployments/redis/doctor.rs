@@ -7,7 +7,7 @@ use fencelock_testkit::redis::{RedisPair, RedisSentinel, RedisServer};
 async fn risks(url: &str) -> Vec<&'static str> {
     let guarantees = Client::connect(url).await.unwrap().guarantees().await.unwrap();
     let subjects: Vec<_> = guarantees.iter().map(|guarantee| guarantee.subject).collect();
-    assert_eq!(subjects, ["restart", "memory", "failover", "clock"]);
+    assert_eq!(subjects, ["restart", "memory", "failover", "clock", "notice"]);
     let at_risk = guarantees.into_iter().filter(|guarantee| guarantee.safety == Safety::Risk);
     at_risk
         .map(|guarantee| {

@@ -12,6 +12,8 @@ pub enum Frame {
     Error(String),
     Text(String),
     Array(Vec<Frame>),
+    /// A message in RESP3.
+    Push(Vec<Frame>),
 }
 
 impl fmt::Display for Frame {
@@ -22,7 +24,9 @@ impl fmt::Display for Frame {
             Frame::Integer(number) => write!(f, "{number}"),
             Frame::Status(text) | Frame::Error(text) => write!(f, "{text}"),
             Frame::Text(text) => write!(f, "{text:.18}"),
-            Frame::Array(frames) => frames.iter().try_for_each(|frame| write!(f, "{frame} ")),
+            Frame::Array(frames) | Frame::Push(frames) => {
+                frames.iter().try_for_each(|frame| write!(f, "{frame} "))
+            }
         }
     }
 }
@@ -52,8 +56,9 @@ impl Frame {
             Frame::Status(text) => write!(out, "+{text}\r\n"),
             Frame::Error(text) => write!(out, "-{text}\r\n"),
             Frame::Text(text) => write!(out, "${}\r\n{text}\r\n", text.len()),
-            Frame::Array(frames) => {
-                write!(out, "*{}\r\n", frames.len())?;
+            Frame::Array(frames) | Frame::Push(frames) => {
+                let kind = if matches!(self, Frame::Push(_)) { '>' } else { '*' };
+                write!(out, "{kind}{}\r\n", frames.len())?;
                 frames.iter().try_for_each(|frame| frame.write(out))
             }
         }

@@ -102,7 +102,7 @@ fn to_lua(lua: &Lua, frame: Frame) -> mlua::Result<Value> {
         Frame::Text(text) => Value::String(lua.create_string(text)?),
         Frame::Status(text) => Value::Table(lua.create_table_from([("ok", text)])?),
         Frame::Error(text) => Value::Table(lua.create_table_from([("err", text)])?),
-        Frame::Array(frames) => {
+        Frame::Array(frames) | Frame::Push(frames) => {
             let values = frames.into_iter().map(|frame| to_lua(lua, frame));
             Value::Table(lua.create_sequence_from(values.collect::<mlua::Result<Vec<_>>>()?)?)
         }

@@ -190,7 +190,7 @@ end
 -- Sends a message to a client, and returns true if it is known to have a receiver. A failure
 -- doesn't stop the script, because the client also polls.
 local function publish(client, message)
-  return redis.pcall('PUBLISH', ARGV[2] .. client, message) == 1
+  return (tonumber(redis.pcall('PUBLISH', ARGV[2] .. client, message)) or 0) > 0
 end
 
 -- Tells a waiter to poll.

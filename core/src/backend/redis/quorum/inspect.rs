@@ -116,6 +116,7 @@ impl QuorumInner {
         .await;
         let matters = |guarantee: &Guarantee| ["memory", "clock"].contains(&guarantee.subject);
         all.extend(per_node?.into_iter().flatten().filter(matters));
+        all.push(Guarantee::late_notice("a quorum doesn't watch its keys"));
         Ok(Guarantee::worst_per_subject(all))
     }
 

@@ -233,6 +233,14 @@ impl Cluster {
         Ok(self.route(slot).await?.1)
     }
 
+    /// Returns the address of the node that serves `slot`, or of any node if that one is unknown.
+    pub(crate) fn node(&self, slot: u16) -> ConnectionAddr {
+        let table = self.table();
+        let known = table.layout.primary_index(slot).map(|node| &table.layout.nodes()[node]);
+        let (host, port) = known.unwrap_or(&self.seeds[0]).clone();
+        ConnectionAddr::Tcp(host, port)
+    }
+
     /// Picks a node for the subscription in round-robin order, and returns its address.
     pub(crate) fn next_node(&self) -> ConnectionAddr {
         let table = self.table();

@@ -67,7 +67,7 @@ public class Lease internal constructor(
 
     /**
      * Throws an exception unless you hold the lock. Call it between two steps of your work; it
-     * needs no I/O. If the server forgets the lock, this check passes until the next renewal, so
+     * needs no I/O. If the server forgets the lock, this check can still pass for a while, so
      * call [renew] before an irreversible step.
      *
      * @throws LockLostException if the lock was lost or released

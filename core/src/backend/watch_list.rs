@@ -1,0 +1,146 @@
+//! The long leases that a backend watches, and the times at which it reads them.
+//!
+//! A server only reports that a lock has changed, so a read must find out if the lease is still
+//! there. Other readers and permits change a lock too, so each name has a ration of reads.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::Notify;
+
+use super::Watch;
+use crate::name::Name;
+use crate::protocol::messages::Renewal;
+use crate::protocol::owner::OwnerId;
+use crate::runtime::clock::{Instant, sleep, timeout};
+
+/// The most reads of a name in each ttl, once a burst has been used up.
+const READS_PER_TTL: u32 = 30;
+const READS_PER_BURST: u32 = 4;
+/// The time for which a read waits for further changes, so that they share it.
+const READ_DELAY: Duration = Duration::from_millis(5);
+
+/// The watched leases of one client.
+#[derive(Default)]
+pub(super) struct WatchList {
+    state: Mutex<State>,
+    changed: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    names: BTreeMap<Name, WatchedName>,
+    schedule: BTreeSet<(Instant, Name)>,
+}
+
+struct WatchedName {
+    leases: BTreeMap<OwnerId, Renewal>,
+    /// The instant of the next read, or `NEVER`.
+    due: Instant,
+    /// The ration that one read uses up.
+    cost: Duration,
+    /// The instant at which the ration is whole again.
+    rested_at: Instant,
+}
+
+/// Removes a lease from its list when it is dropped.
+struct Listed(Arc<WatchList>, Name, OwnerId);
+
+impl Drop for Listed {
+    fn drop(&mut self) {
+        let Listed(list, name, owner) = &*self;
+        let mut state = list.state();
+        let Some(watched) = state.names.get_mut(name) else { return };
+        watched.leases.remove(owner);
+        if watched.leases.is_empty() {
+            let due = watched.due;
+            state.names.remove(name);
+            state.schedule.remove(&(due, name.clone()));
+        }
+    }
+}
+
+impl WatchList {
+    /// Adds a lease and schedules a read, because the server may already have dropped that lease.
+    pub(super) fn add(self: &Arc<Self>, lease: Renewal) -> Watch {
+        let (name, owner, now) = (lease.waiter.name.clone(), lease.waiter.owner, Instant::now());
+        let mut state = self.state();
+        let watched = state.names.entry(name.clone()).or_insert_with(|| WatchedName {
+            leases: BTreeMap::new(),
+            due: Instant::NEVER,
+            cost: lease.ttl / READS_PER_TTL,
+            rested_at: now,
+        });
+        watched.leases.insert(owner, lease);
+        watched.rested_at = watched.rested_at.min(now.plus(watched.cost * (READS_PER_BURST - 1)));
+        state.schedule_read(&name, now);
+        self.changed.notify_one();
+        Box::new(Listed(self.clone(), name, owner))
+    }
+
+    /// Schedules a read of this name, if it is watched.
+    pub(super) fn mark_changed(&self, name: &Name) {
+        self.state().schedule_read(name, Instant::now());
+        self.changed.notify_one();
+    }
+
+    #[cfg(feature = "mongodb")]
+    pub(super) fn names(&self) -> Vec<Name> {
+        self.state().names.keys().cloned().collect()
+    }
+
+    #[cfg(feature = "mongodb")]
+    pub(super) fn is_empty(&self) -> bool {
+        self.state().names.is_empty()
+    }
+
+    /// Returns the watched leases of a name.
+    pub(super) fn leases(&self, name: &Name) -> Vec<Renewal> {
+        let state = self.state();
+        state.names.get(name).into_iter().flat_map(|it| it.leases.values().cloned()).collect()
+    }
+
+    /// Waits for the next names to read. Only one task may wait.
+    pub(super) async fn next_reads(&self) -> Vec<Name> {
+        loop {
+            let first = self.state().schedule.first().map(|(due, _)| Instant::now().until(*due));
+            match first {
+                None => self.changed.notified().await,
+                Some(Duration::ZERO) => break,
+                Some(left) => _ = timeout(left, self.changed.notified()).await,
+            }
+        }
+        sleep(READ_DELAY).await;
+        self.state().take_due_reads(Instant::now())
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        // No code under this lock can panic, so the data is intact.
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl State {
+    fn schedule_read(&mut self, name: &Name, now: Instant) {
+        let Some(watched) = self.names.get_mut(name) else { return };
+        let due = watched.rested_at.minus(watched.cost * (READS_PER_BURST - 1)).max(now);
+        if due < watched.due {
+            self.schedule.remove(&(std::mem::replace(&mut watched.due, due), name.clone()));
+            self.schedule.insert((due, name.clone()));
+        }
+    }
+
+    fn take_due_reads(&mut self, now: Instant) -> Vec<Name> {
+        let mut names = Vec::new();
+        while self.schedule.first().is_some_and(|(due, _)| *due <= now)
+            && let Some((_, name)) = self.schedule.pop_first()
+            && let Some(watched) = self.names.get_mut(&name)
+        {
+            watched.due = Instant::NEVER;
+            watched.rested_at = watched.rested_at.max(now).plus(watched.cost);
+            names.push(name);
+        }
+        names
+    }
+}

@@ -1,0 +1,69 @@
+//! `CLIENT TRACKING`, whose hints can be lost, repeated or invented.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::executor::chance;
+use crate::network::Pipe;
+use crate::redis::{Data, Entry, Frame};
+
+/// The quality of the servers' hints in one history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Hints {
+    Exact,
+    /// Messages are lost, repeated and invented, and reads deny leases that exist.
+    Unreliable,
+    /// The user lacks the permission.
+    Rejected,
+}
+
+/// The connections of one server that track keys, with the state in which they have read each key.
+#[derive(Default)]
+pub(crate) struct Tracking(Vec<(Pipe, BTreeMap<String, Option<Arc<Entry>>>)>);
+
+impl Tracking {
+    /// Replies to `CLIENT TRACKING ON`.
+    pub(crate) fn enable(&mut self, connection: &Pipe, hints: Hints) -> Frame {
+        if hints == Hints::Rejected {
+            let text = "NOPERM this user has no permissions to run the 'client|tracking' command";
+            return Frame::Error(text.into());
+        }
+        self.0.retain(|(pipe, _)| !pipe.is_closed());
+        self.0.push((connection.clone(), BTreeMap::new()));
+        Frame::Status("OK".into())
+    }
+
+    pub(crate) fn is_enabled(&self, connection: &Pipe) -> bool {
+        self.0.iter().any(|(pipe, _)| pipe == connection)
+    }
+
+    /// Tracks the keys of a read, if its connection wants that. Returns true if it does.
+    pub(crate) fn track(&mut self, connection: &Pipe, request: &[String], data: &Data) -> bool {
+        let Some((_, tracked)) = self.0.iter_mut().find(|it| it.0 == *connection) else {
+            return false;
+        };
+        let keys = if request[0] == "EVAL" { &request[3..5] } else { &request[1..] };
+        tracked.extend(keys.iter().map(|key| (key.clone(), data.get(&**key).cloned())));
+        true
+    }
+
+    /// Reports each tracked key that has changed, and then forgets it.
+    pub(crate) fn report_changes(&mut self, data: &Data, hints: Hints) {
+        let is_wrong = |probability| hints == Hints::Unreliable && chance(probability);
+        for (pipe, tracked) in &mut self.0 {
+            let send = |keys| {
+                pipe.send(Frame::Push(vec![Frame::Text("invalidate".into()), keys]).encode())
+            };
+            if is_wrong(0.002) {
+                send(Frame::Nil);
+            }
+            tracked.retain(|key, entry| {
+                let has_changed = data.get(&**key) != entry.as_ref();
+                let count =
+                    usize::from(has_changed && !is_wrong(0.2)) + usize::from(is_wrong(0.02));
+                (0..count).for_each(|_| send(Frame::texts([key])));
+                !has_changed
+            });
+        }
+    }
+}
