@@ -137,7 +137,7 @@ pub unsafe extern "C" fn fencelock_list(
 
 /// Revokes all leases of a name, and hands the lock to the next waiter. Use this function only in
 /// emergencies, because the former holder may not find out until its next renewal, and keeps
-/// working alongside the next holder until then. This client's own leases of this name alone are
+/// working alongside the next holder until then. This client's own leases of this name are
 /// lost at once, even if the call fails.
 ///
 /// @param client The client.

@@ -59,8 +59,8 @@ pub(crate) enum Command {
     Inspect(Inspect),
     /// Force-release one lease of a lock, or all of them
     ///
-    /// The holder finds out at its next renewal, within a third of its ttl. Until then, two
-    /// programs may believe that they hold the lock. Use this command only in emergencies.
+    /// The holder usually finds out at once, but needs time to stop. Until then, two programs
+    /// work under the lock. Use this command only in emergencies.
     Break(Break),
     /// Wait until a lock is free
     ///
