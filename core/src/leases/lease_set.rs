@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use futures_util::future::select_all;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 
 use super::client_inner::{ClientInner, ClientRef};
 use super::held_lease::{HeldLease, LeaseEnd, LeaseState};
@@ -100,7 +101,8 @@ impl LeaseSet {
         if let [held] = &*self.0 {
             return held.ended().await;
         }
-        select_all(self.0.iter().map(|held| Box::pin(held.ended()))).await;
+        // Each lease wakes at its old deadline, which must not poll all the others.
+        FuturesUnordered::from_iter(self.0.iter().map(|held| held.ended())).next().await;
         if self.find_lost().is_some() { LeaseEnd::Lost } else { LeaseEnd::Released }
     }
 
