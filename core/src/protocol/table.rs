@@ -247,9 +247,11 @@ impl LockRecord {
         token: Token,
         env: &mut impl LockRecordContext,
     ) -> bool {
-        let is_target = |h: &Holder| h.token == token && !h.is_in_cooldown() && h.is_active(env);
-        let Some(index) = self.holders.iter().position(is_target) else { return false };
-        env.on_revoked(&self.holders.remove(index).owner);
+        let is_target = |h: &&Holder| h.token == token && !h.is_in_cooldown() && h.is_active(env);
+        let Some(id) = self.holders.iter().find(is_target).map(|h| h.owner.id) else {
+            return false;
+        };
+        self.holders.remove_owner(id).iter().for_each(|holder| env.on_revoked(&holder.owner));
         self.remove_expired(None, env);
         self.grant_to_waiters(None, true, env);
         true

@@ -17,9 +17,12 @@ pub(crate) enum Hints {
     Rejected,
 }
 
-/// The connections of one server that track keys, with the state in which they have read each key.
+/// The keys that a connection has read, with their states at that time.
+type TrackedKeys = BTreeMap<String, Option<Arc<Entry>>>;
+
+/// The connections of one server that track keys.
 #[derive(Default)]
-pub(crate) struct Tracking(Vec<(Pipe, BTreeMap<String, Option<Arc<Entry>>>)>);
+pub(crate) struct Tracking(Vec<(Pipe, TrackedKeys)>);
 
 impl Tracking {
     /// Replies to `CLIENT TRACKING ON`.

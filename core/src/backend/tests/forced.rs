@@ -20,7 +20,8 @@ impl Run<'_> {
     /// Passes the token of a current lease, or of any lease that the lock has had.
     pub(super) async fn force_release_lease(&mut self, lock: usize) -> Outcome {
         let Lock { name, record, unclaimed, tokens, .. } = &mut self.locks[lock];
-        let current = self.rng.choice(&record.holders).map(|holder| holder.token);
+        let current =
+            self.rng.choice(Vec::from_iter(record.holders.iter())).map(|holder| holder.token);
         let any = self.rng.choice(tokens.keys()).copied();
         let Some(token) = current.filter(|_| self.rng.bool()).or(any) else { return Ok(()) };
         let Some(&real) = tokens.get(&token) else { return Ok(()) };

@@ -58,6 +58,11 @@ impl Holders {
         std::mem::take(self).by_number.into_values().map(|holder| *holder).collect()
     }
 
+    /// Removes and returns the holder with this owner id.
+    pub(super) fn remove_owner(&mut self, owner: OwnerId) -> Option<Holder> {
+        self.remove(Key::Owner(owner)..=Key::Owner(owner)).pop()
+    }
+
     /// Changes the holder with this owner id. Returns `None` if there is none.
     pub(crate) fn change<T>(
         &mut self,
