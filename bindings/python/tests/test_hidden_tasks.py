@@ -4,6 +4,7 @@ fencelock must reject each call that depends on its task, and allow all others.
 """
 
 import asyncio
+import sys
 from collections.abc import Callable, Coroutine, Generator
 from contextvars import Context
 from typing import Any, TypeAlias
@@ -118,3 +119,17 @@ def test_a_callback_next_to_hidden_tasks_still_counts_as_its_thread(
     ran: list[bool] = []
     run(main())
     assert ran
+
+
+@pytest.mark.skipif(sys.version_info >= (3, 14), reason="asyncio doesn't track such a task")
+def test_a_task_of_another_class_is_an_owner_if_asyncio_knows_it(client: Client) -> None:
+    async def work() -> None:
+        async with rlock, rlock:
+            assert rlock.held
+
+    async def main() -> None:
+        await vars(asyncio.tasks)["_PyTask"](work())
+
+    rlock = client.rlock("a")
+    asyncio.run(main())
+    assert not rlock.locked()

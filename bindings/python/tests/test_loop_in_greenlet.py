@@ -111,6 +111,44 @@ def test_g1_a_greenlet_is_no_task_of_uvloop(case: str) -> None:
         program.end()
 
 
+CANCELLED = """
+async def work():
+    await rlock.acquire_async()
+    try:
+        asyncio.current_task().cancel()
+        await asyncio.sleep(60)
+    finally:
+        await rlock.release_async()
+async def rows():
+    yield await work()
+class Request:
+    def __await__(self):
+        return work().__await__()
+async def main(start):
+    with contextlib.suppress(asyncio.CancelledError):
+        await start()
+for start in Request, lambda: anext(rows()):
+    asyncio.run(main(start))
+    assert not rlock.locked()
+"""
+
+
+@pytest.mark.parametrize("start", ["import gevent", PATCHES["gevent"]], ids=["import", "patches"])
+def test_g7_a_cancelled_task_of_uvloop_still_owns_its_lock(start: str) -> None:
+    with Program(start + FRAMELESS_LOOP + PRELUDE + CANCELLED) as program:
+        program.end()
+
+
+def test_g1_a_greenlet_in_a_transaction_is_no_task_of_uvloop() -> None:
+    code = """
+from unittest.mock import MagicMock
+with beside_a_loop(is_in_task=True), rlock.transaction(MagicMock()):
+    assert rlock.held
+"""
+    with Program(PATCHES["gevent"] + FRAMELESS_LOOP + PRELUDE + code) as program:
+        program.end()
+
+
 UNPATCHED = """
 def enter():
     assert rlock.try_acquire() is None
