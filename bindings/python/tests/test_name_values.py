@@ -3,6 +3,7 @@
 import array
 import asyncio
 import collections
+import datetime
 import enum
 import itertools
 from collections.abc import Iterator
@@ -10,6 +11,7 @@ from typing import Any
 from unittest.mock import MagicMock
 
 import pytest
+from werkzeug.local import LocalProxy
 
 import fencelock
 from fencelock import Client, InvalidArgument, LockTimeout
@@ -129,6 +131,22 @@ def test_single_values_keep_their_text(local: Client) -> None:
         assert names(local, "{value}", value) == [str(value)]
     assert names(local, "{value!s}", (1, 2)) == ["(1, 2)"]
     assert names(local, "{value[0]}", (1, 2)) == ["1"]
+
+
+def test_pythons_own_named_tuples_keep_their_text(local: Client) -> None:
+    day = datetime.date(2026, 1, 1)
+    for value in day.isocalendar(), day.timetuple():
+        assert names(local, "{value}", value) == [str(value)]
+
+
+def test_a_proxy_counts_as_the_value_behind_it(local: Client) -> None:
+    assert names(local, "{value}", LocalProxy(lambda: datetime.date(2026, 1, 1))) == ["2026-01-01"]
+    assert names(local, "{value}", LocalProxy(lambda: [1, 2])) == ["1", "2"]
+
+
+def test_g1_a_binary_key_of_psycopg2_is_no_list_of_bytes(local: Client) -> None:
+    with pytest.raises(InvalidArgument, match="memoryview"):
+        names(local, "{value}", memoryview(b"ab"))
 
 
 def test_g1_an_enum_locks_its_value(local: Client) -> None:
