@@ -123,3 +123,20 @@ def test_g1_a_coroutine_of_tornado_is_rejected_before_it_starts(lock: Lock) -> N
         assert await lock(gen.coroutine(lock.locked))()
 
     asyncio.run(main())
+
+
+def test_g1_a_generator_behind_a_partial_or_an_object_is_rejected(lock: Lock) -> None:
+    def rows() -> Generator[Any, Any, None]:
+        pytest.fail("it ran")
+        yield
+
+    class Export:
+        def __call__(self) -> Iterator[int]:
+            yield 1
+
+    hidden = functools.partial(gen.coroutine(rows)), functools.partial(contextmanager(rows))
+    for decorate in decorators(lock):
+        for function in *hidden, Export():
+            with pytest.raises(TypeError, match="generator"):
+                decorate(function)()
+    assert isinstance(lock(Export)(), Export)
