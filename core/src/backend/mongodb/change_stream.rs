@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::join;
 use mongodb::ClientSession;
-use mongodb::bson::{Bson, Document, RawDocumentBuf, rawdoc};
+use mongodb::bson::{Bson, Document, RawDocumentBuf, Timestamp, rawdoc};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -22,6 +22,9 @@ use crate::name::Name;
 
 /// The time that the server waits for events before it replies to `getMore`.
 const MAX_AWAIT_TIME: Duration = Duration::from_secs(1);
+/// The time between two `getMore` commands that don't wait. Each write of the replica set wakes each
+/// one that does, so a client without waiters only waits while the server is quiet.
+const BUSY_SERVER_PAUSE: Duration = Duration::from_millis(50);
 /// The time without a reply after which a connection counts as dead.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 /// The time that an unread stream stays open. A new stream skips the backlog of a longer pause.
@@ -70,7 +73,7 @@ pub(super) async fn probe(monitor: &LockMonitor) -> Result<(), RequestError> {
 async fn open(monitor: &LockMonitor) -> Result<ChangeStream<'_>, RequestError> {
     let pool = monitor.store.login.pool();
     let session = pool.database.client().start_session().causal_consistency(false).await?;
-    let mut stream = ChangeStream { monitor, pool, session, cursor: 0 };
+    let mut stream = ChangeStream { monitor, pool, session, cursor: 0, time: None };
     stream.fetch(open_command(monitor), monitor.request_timeout + REPLY_TIMEOUT).await?;
     Ok(stream)
 }
@@ -95,17 +98,23 @@ struct ChangeStream<'a> {
     session: ClientSession,
     /// The cursor's id, or 0 if the server has ended the stream.
     cursor: i64,
+    /// The time of the server's last write, according to its last reply.
+    time: Option<Timestamp>,
 }
 
 impl ChangeStream<'_> {
     async fn read_events(&mut self, closed: &CancellationToken) -> Result<(), RequestError> {
         let (monitor, cursor) = (self.monitor, self.cursor);
         let wanted = || closed.run_until_cancelled(timeout(IDLE_TIMEOUT, monitor.events_wanted()));
+        let mut time_before = self.time;
         while self.cursor != 0 && wanted().await == Some(Ok(())) {
+            let is_busy = std::mem::replace(&mut time_before, self.time) != self.time;
+            let has_paused =
+                is_busy && timeout(BUSY_SERVER_PAUSE, monitor.handovers_wanted()).await.is_err();
             let command = rawdoc! {
                 "getMore": cursor,
                 "collection": monitor.store.collection.as_str(),
-                "maxTimeMS": to_millis(MAX_AWAIT_TIME),
+                "maxTimeMS": if has_paused { 1 } else { to_millis(MAX_AWAIT_TIME) },
             };
             let mut request = pin!(self.fetch(command, REPLY_TIMEOUT));
             match closed.run_until_cancelled(&mut request).await {
@@ -127,6 +136,7 @@ impl ChangeStream<'_> {
         let reply: Document = timeout(limit, self.pool.run(request.into_future())).await??;
         let cursor = reply.get_document("cursor").map_err(|_| RequestError::NoReply)?;
         self.cursor = cursor.get_i64("id").unwrap_or(0);
+        self.time = reply.get_timestamp("operationTime").ok();
         let events = cursor.get_array("nextBatch").or_else(|_| cursor.get_array("firstBatch"));
         for event in events.into_iter().flatten().filter_map(Bson::as_document) {
             if let Ok(name) = Name::new(event.get_str("name").unwrap_or_default()) {
