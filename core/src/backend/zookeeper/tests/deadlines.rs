@@ -56,7 +56,9 @@ async fn g2_an_idle_session_is_kept_alive_by_writes_slow() {
         tokio::time::sleep(ms(240)).await;
         assert!(clock::Instant::now() < heartbeat.deadline());
     }
-    let requests = fixture.proxy.take_requests();
+    let mut requests = fixture.proxy.take_requests();
+    // One request sets the watch on the holder's own node.
+    requests.remove(requests.iter().position(|op| *op == Op::Exists).unwrap());
     assert!(requests.iter().all(|op| *op == Op::Multi), "{requests:?}");
     assert!((14..=24).contains(&requests.len()), "{requests:?}");
     fixture.release(&waiter).await;
