@@ -6,7 +6,7 @@
 //!   first attempt always gets a whole request timeout. `try_acquire` is an acquire with a timeout
 //!   of zero.
 //! - **A pause for safety is no outage.** After a restart or failover of Redis, the first attempt gets
-//!   [`MAX_PAUSE`] more, so that `try_acquire` still has its answer.
+//!   [`MAX_PAUSE`] more, so that `try_acquire` still has its answer. So does a later outage.
 //! - **A wait in the client is no outage.** Each reply to a call ahead starts that request timeout
 //!   again.
 //! - **A wait for room has a limit**, or the backlog of a slow server would only grow. The limit is
@@ -128,14 +128,15 @@ impl Timeouts {
         let WaitConfig { timeout, connect_timeout, request_timeout, .. } = self.config;
         let is_recovering = self.outage.as_ref().is_some_and(|outage| outage.is_recovering);
         let outage_start = self.unanswered_since.or(self.outage.as_ref().map(|it| it.start));
-        let end = match (timeout, outage_start) {
+        let pause = if self.has_met_pause { MAX_PAUSE } else { Duration::ZERO };
+        let end = match (timeout, outage_start.map(|start| start.plus(pause))) {
             // By default, a quorum's server recovers for the whole retry time.
             (None, Some(start)) if is_recovering => start.plus(RETRY_TIME + connect_timeout),
             (None, Some(start)) => start.plus(RETRY_TIME),
             _ => self.caller_deadline(),
         };
         let Some(since) = self.unanswered_since else { return end };
-        let since = if self.has_met_pause { since.plus(MAX_PAUSE) } else { since };
+        let since = since.plus(pause);
         let end = end.max(since.plus(request_timeout));
         if self.config.has_connected || is_recovering {
             end

@@ -26,3 +26,14 @@ fn g4_pauses_prolong_a_try_by_three_seconds_and_no_longer_timeout_at_all() {
         assert_eq!(gave_up, Some(expected - 100));
     }
 }
+
+#[test]
+fn g4_a_pause_does_not_shorten_the_outage_that_a_call_without_a_timeout_survives() {
+    let mut wait = started(config(None), AcquireMode::Enqueue, 0.0);
+    wait.handle(pause(2_500), at(0));
+    let gave_up = (25..400).map(|step| step * 100).find(|now| {
+        wait.handle(Event::Reply(Err(Error::unavailable("down"))), at(*now));
+        matches!(wait.handle(Event::Timer, at(now + 100)), Action::Fail(_))
+    });
+    assert_eq!(gave_up, Some(32_900));
+}
