@@ -72,7 +72,9 @@ class LostHoldTest {
                 case "isHeldByCurrentThread" -> assertFalse(kind.isHeldByCurrentThread());
                 case "holdCount" -> assertEquals(0, kind.holdCount());
                 // The other names of a lost lease stay locked.
-                case "isLocked" -> Support.awaitTrue(() -> kind.isLocked() == (kind.scope.names().size() > 1));
+                case "isLocked" ->
+                    Support.awaitTrue(
+                            () -> kind.isLocked() == (kind.scope.names().size() > 1));
                 case "check" -> assertThrows(LockLostException.class, kind::check);
                 case "renew" -> assertThrows(LockLostException.class, kind::renew);
                 case "lost" -> kind.lost().get(20, SECONDS);

@@ -274,7 +274,9 @@ class LockedMistakesTest {
         Throwable error = assertThrows(RuntimeException.class, app.set("logging.level.root=off")::start);
         Throwable cause = NestedExceptionUtils.getMostSpecificCause(error);
         assertThat(cause).isInstanceOf(InvalidArgumentException.class);
-        return cause.getMessage();
+        return Stream.concat(Stream.of(cause), Arrays.stream(cause.getSuppressed()))
+                .map(Throwable::getMessage)
+                .collect(Collectors.joining("\n"));
     }
 
     static class ResultsBean {
