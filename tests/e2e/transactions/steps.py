@@ -20,8 +20,9 @@ class Buyer:
         way: str,
         ttl: float = 1,
         until: str = "locked",
+        locks: str | None = None,
     ) -> None:
-        locks = os.environ["FENCELOCK_TEST_REDIS_URL"]
+        locks = locks or os.environ["FENCELOCK_TEST_REDIS_URL"]
         self.process = subprocess.Popen(
             program(language, database, locks),
             stdin=subprocess.PIPE,

@@ -60,6 +60,17 @@ WAITING_AT_THE_FENCE = {
 }
 
 
+def url_without_notice() -> str:
+    """Returns the URL of a user whom the server tells nothing about a dropped lease."""
+    url = os.environ["FENCELOCK_TEST_REDIS_URL"]
+    with redis.Redis.from_url(url) as server:
+        commands = ["+@all", "-client|tracking"]
+        server.acl_setuser(
+            "untold", True, passwords="+secret", commands=commands, keys=["*"], channels=["*"]
+        )
+    return url.replace("://", "://untold:secret@", 1)
+
+
 def sold_after_force_release(shop: Engine, language: str, way: str) -> tuple[int, int]:
     """Breaks the lock of a buyer that has read the last unit, and lets a second one in.
 
@@ -67,7 +78,7 @@ def sold_after_force_release(shop: Engine, language: str, way: str) -> tuple[int
     """
     product = f"{language}/{uuid.uuid4()}"
     offer(shop, product, 1)
-    first = Buyer(language, shop.url, product, way, ttl=NO_RENEWAL)
+    first = Buyer(language, shop.url, product, way, ttl=NO_RENEWAL, locks=url_without_notice())
     first.reach("read")
     with fencelock.connect(os.environ["FENCELOCK_TEST_REDIS_URL"] + LONG_TIMEOUTS) as client:
         assert client.force_release(product)

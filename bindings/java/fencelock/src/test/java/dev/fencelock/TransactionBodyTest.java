@@ -153,10 +153,11 @@ class TransactionBodyTest {
     @Test
     void g11_aStaleLeaseCannotJoinTheTransactionOfItsSuccessor() throws Exception {
         open("h2");
-        // On Redis, a lease only finds out at its next renewal that it is lost.
+        // Without the permission to track keys, a lease only finds out at its next renewal that it is lost.
         LockOptions options = LockOptions.defaults().ttl(Duration.ofHours(1));
         String redis = Support.url("redis", null);
-        try (Fencelock first = Fencelock.connect(redis);
+        RedisServer.command(redis, "ACL SETUSER untold on >secret ~* &* +@all -client|tracking".split(" "));
+        try (Fencelock first = Fencelock.connect(redis.replace("://", "://untold:secret@"));
                 Fencelock second = Fencelock.connect(redis)) {
             RustLock stale = first.lock("outer", options).acquire();
             assertTrue(second.forceRelease("outer"));
