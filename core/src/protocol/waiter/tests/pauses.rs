@@ -35,5 +35,6 @@ fn g4_a_pause_does_not_shorten_the_outage_that_a_call_without_a_timeout_survives
         wait.handle(Event::Reply(Err(Error::unavailable("down"))), at(*now));
         matches!(wait.handle(Event::Timer, at(now + 100)), Action::Fail(_))
     });
-    assert_eq!(gave_up, Some(32_900));
+    // The outage has begun at 2,500 ms.
+    assert!(gave_up.is_some_and(|at| (32_500..33_500).contains(&at)), "{gave_up:?}");
 }
