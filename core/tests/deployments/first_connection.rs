@@ -28,7 +28,9 @@ async fn a_first_connection_outlasts_a_mongodb_primary_that_stops() {
     let stopping = doc! { "failCommands": ["hello"], "appName": "new", "errorCode": 91 };
     block_in_place(|| server.fail_commands(i32::MAX, stopping.clone()));
     let error = Client::connect(&url).await.unwrap_err();
-    assert!(error.to_string().contains("is changing its primary"), "{error}");
+    // The driver's monitor may meet the error first, and then clears the pool.
+    let causes = ["is changing its primary", "ShutdownInProgress"];
+    assert!(causes.iter().any(|cause| error.to_string().contains(cause)), "{error}");
     assert_connects(&url, || server.fail_commands(0, stopping)).await;
 }
 
