@@ -218,7 +218,8 @@ async fn g1_a_lagging_replica_that_joins_later_has_each_granted_lock() {
     wait_for_replica(&primary);
     link.inject(Direction::Replies, Fault::Delay(ms(200)));
     let acquire = async |n: u64| {
-        tokio::time::sleep(ms(40 * n)).await;
+        // The client relies on its report without a replica for 100 ms.
+        tokio::time::sleep(ms(100 + 40 * n)).await;
         let lease = lock(&client, &n.to_string(), LONG_TTL).try_acquire().await.unwrap();
         let holder: String = replica.query(&["GET", &format!("{PREFIX}{n}")]);
         assert!(holder.contains(&lease.owner()), "{holder}");
