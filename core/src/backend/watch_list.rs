@@ -1,7 +1,7 @@
 //! The long leases that a backend watches, and the times at which it reads them.
 //!
 //! A server only reports that a lock has changed, so a read must find out if the lease is still
-//! there. Other readers and permits change a lock too, so each name has a ration of reads.
+//! there. Other readers and permits change a lock too, so the reads of each name have a rate limit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -38,10 +38,10 @@ struct WatchedName {
     leases: BTreeMap<OwnerId, Renewal>,
     /// The instant of the next read, or `NEVER`.
     due: Instant,
-    /// The ration that one read uses up.
+    /// The time between two reads after a burst.
     cost: Duration,
-    /// The instant at which the ration is whole again.
-    rested_at: Instant,
+    /// The instant from which a whole burst is allowed again.
+    refilled_at: Instant,
 }
 
 /// Removes a lease from its list when it is dropped.
@@ -70,10 +70,11 @@ impl WatchList {
             leases: BTreeMap::new(),
             due: Instant::NEVER,
             cost: lease.ttl / READS_PER_TTL,
-            rested_at: now,
+            refilled_at: now,
         });
         watched.leases.insert(owner, lease);
-        watched.rested_at = watched.rested_at.min(now.plus(watched.cost * (READS_PER_BURST - 1)));
+        watched.refilled_at =
+            watched.refilled_at.min(now.plus(watched.cost * (READS_PER_BURST - 1)));
         state.schedule_read(&name, now);
         self.changed.notify_one();
         Box::new(Listed(self.clone(), name, owner))
@@ -124,7 +125,7 @@ impl WatchList {
 impl State {
     fn schedule_read(&mut self, name: &Name, now: Instant) {
         let Some(watched) = self.names.get_mut(name) else { return };
-        let due = watched.rested_at.minus(watched.cost * (READS_PER_BURST - 1)).max(now);
+        let due = watched.refilled_at.minus(watched.cost * (READS_PER_BURST - 1)).max(now);
         if due < watched.due {
             self.schedule.remove(&(std::mem::replace(&mut watched.due, due), name.clone()));
             self.schedule.insert((due, name.clone()));
@@ -138,7 +139,7 @@ impl State {
             && let Some(watched) = self.names.get_mut(&name)
         {
             watched.due = Instant::NEVER;
-            watched.rested_at = watched.rested_at.max(now).plus(watched.cost);
+            watched.refilled_at = watched.refilled_at.max(now).plus(watched.cost);
             names.push(name);
         }
         names

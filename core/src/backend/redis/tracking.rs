@@ -235,7 +235,7 @@ impl Session<'_> {
         let mut reads = Vec::from_iter(names.iter().map(|name| (name, list.leases(name))));
         reads.retain(|(_, leases)| !leases.is_empty());
         self.tracked.extend(reads.iter().map(|(name, _)| Name::clone(name)));
-        // A busy name uses up its ration of reads, but a forced release also sends a message.
+        // The rate limit delays the reads of a contended lock, but a forced release sends a message.
         let is_shared = reads.iter().flat_map(|it| &it.1).any(|lease| lease.waiter.limit > 1);
         if is_shared && !std::mem::replace(&mut self.is_subscribed, true) {
             let subscribe = cmd("SUBSCRIBE").arg(prefix.channel(*client)).get_packed_command();
