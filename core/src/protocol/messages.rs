@@ -70,6 +70,9 @@ pub(crate) enum AcquireReply {
     Full,
 }
 
+/// The grants of the names that follow a waiter's name in one request, from the first follower on.
+pub(crate) type FollowerGrants = Vec<(Token, Validity)>;
+
 /// The details of an [`AcquireReply::Queued`] reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Queued {
