@@ -82,6 +82,11 @@ impl BackendKind {
         matches!(self, BackendKind::Redis | BackendKind::MongoDb)
     }
 
+    /// Returns true if the backend has [`release_batch`](crate::backend::Backend::release_batch).
+    pub(crate) fn has_batch_release(self) -> bool {
+        self == BackendKind::MongoDb
+    }
+
     /// Returns true if leases are tied to a session that the backend keeps alive.
     ///
     /// The watchdog doesn't renew such leases. The backend extends them through

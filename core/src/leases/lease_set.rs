@@ -24,6 +24,10 @@ impl LeaseSet {
         &self.0[0]
     }
 
+    pub(super) fn as_slice(&self) -> &[Arc<HeldLease>] {
+        &self.0
+    }
+
     pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = &Arc<HeldLease>> {
         self.0.iter()
     }
@@ -31,6 +35,10 @@ impl LeaseSet {
     /// Replaces each lease with the result of `replacement`.
     pub(crate) fn replace_each(&mut self, replacement: impl Fn(&Arc<HeldLease>) -> Arc<HeldLease>) {
         self.0.iter_mut().for_each(|held| *held = replacement(held));
+    }
+
+    pub(super) fn push(&mut self, held: Arc<HeldLease>) {
+        self.0.push(held);
     }
 
     /// Moves all leases from `other` into this set.

@@ -33,18 +33,24 @@ impl OverdueLimits {
     }
 }
 
-/// Continues a withdrawal in the background. It ends with its client, and delays no close or exit.
-pub(super) fn keep_withdrawing(client: &ClientInner, waiter: Arc<LockRequest>, tombstone: bool) {
+/// Continues the withdrawal of one request's waiters in the background. It ends with its client, and
+/// delays no close or exit.
+pub(super) fn keep_withdrawing(
+    client: &ClientInner,
+    mut waiters: Vec<Arc<LockRequest>>,
+    tombstone: bool,
+) {
     let Ok(room) = client.overdue.room.clone().try_acquire_owned() else { return };
     let (active, backend) = (client.overdue.active.clone(), client.backend.clone());
     let (timeout, closing) = (client.settings.late_reply_timeout(), client.closing.clone());
     let withdraw = async move {
-        while let Ok(_turn) = active.acquire().await {
-            let reply = reply_within(timeout, "", backend.release(&waiter, None, tombstone)).await;
-            if !reply.is_err_and(|error| error.is_transient()) {
-                break;
+        while let Some(waiter) = waiters.last()
+            && let Ok(_turn) = active.acquire().await
+        {
+            match reply_within(timeout, "", backend.release(waiter, None, tombstone)).await {
+                Err(error) if error.is_transient() => sleep(MAX_BACKOFF).await,
+                _ => drop(waiters.pop()),
             }
-            sleep(MAX_BACKOFF).await;
         }
         drop(room);
     };

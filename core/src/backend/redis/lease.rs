@@ -1,5 +1,6 @@
 //! The requests for a client's own leases: acquire, transfer, release, renew and restore.
 
+use std::iter::once;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -7,17 +8,17 @@ use std::time::Duration;
 use redis::Cmd;
 
 use super::error::RequestError;
-use super::replies::{self, AcquireScriptReply};
+use super::replies::{self, AcquireScriptReply, parse_acquire_reply};
 use super::scripts::{self, Script};
 use super::transport::script_runner::{ReplicaWait, ScriptReply, ScriptRunner};
 use super::{RedisInner, owner_value, whole_millis};
 use crate::config::replicas::Replicas;
 use crate::error::Result;
 use crate::protocol::messages::{
-    AcquireMode, AcquireReply, LockRequest, Predecessor, ReleaseReply, RenewReply, Renewal,
+    AcquireMode, AcquireReply, FollowerGrants, LockRequest, Predecessor, ReleaseReply, RenewReply,
+    Renewal,
 };
 use crate::protocol::replicas::DOUBT;
-use crate::protocol::runs::Run;
 use crate::protocol::timing::{INITIAL_BACKOFF, PollSchedule, Validity};
 use crate::runtime::clock::{Instant, sleep, with_timeout};
 use crate::runtime::task::spawn;
@@ -28,8 +29,36 @@ impl RedisInner {
         &self,
         waiter: &LockRequest,
         mode: AcquireMode,
-    ) -> Result<AcquireReply> {
-        let (mut call, slot) = self.build_call(&scripts::ACQUIRE, waiter);
+        followers: &[Arc<LockRequest>],
+    ) -> Result<(AcquireReply, FollowerGrants)> {
+        let (call, slot) = self.build_acquire(waiter, mode, None);
+        let previous = once(waiter).chain(followers.iter().map(|it| &**it));
+        let follow = |(it, previous): (&Arc<_>, _)| {
+            self.build_acquire(it, AcquireMode::Try, Some(previous)).0
+        };
+        let calls = Vec::from_iter(followers.iter().zip(previous).map(follow));
+        let reply = self.ask_for_grant(&scripts::ACQUIRE, &call, &calls, slot, waiter).await?;
+        // A follower that the server has rejected ends the run, and then reports its own error.
+        let tokens = reply.followers.iter().map_while(|it| parse_acquire_reply(it)?.token());
+        let grant = |(token, follower): (Token, &Arc<LockRequest>)| {
+            self.observe_token(token.get());
+            follower.history.confirm(reply.run);
+            (token, Validity::FullTtl)
+        };
+        let grants = tokens.zip(followers).map(grant).collect();
+        Ok((self.judge_acquire(&reply, mode)?, grants))
+    }
+
+    /// Builds a call of the acquire script. A follower's call names the `previous` request.
+    fn build_acquire(
+        &self,
+        waiter: &LockRequest,
+        mode: AcquireMode,
+        previous: Option<&LockRequest>,
+    ) -> (Cmd, u16) {
+        let keys = previous.map(|previous| self.prefix.keys(&previous.name));
+        let key = keys.map(|keys| if waiter.limit > 1 { keys.leases() } else { keys.lock });
+        let (mut call, slot) = self.build_call(&scripts::ACQUIRE, waiter, key);
         call.arg(whole_millis(waiter.ttl)).arg(match mode {
             AcquireMode::Enqueue => "enqueue",
             AcquireMode::Poll => "poll",
@@ -39,7 +68,12 @@ impl RedisInner {
         if waiter.limit > 1 {
             call.arg(waiter.limit);
         }
-        let (reply, run) = self.ask_for_grant(&scripts::ACQUIRE, &call, slot, waiter).await?;
+        call.arg(previous.map(|previous| previous.owner.to_string()));
+        (call, slot)
+    }
+
+    fn judge_acquire(&self, reply: &ScriptReply, mode: AcquireMode) -> Result<AcquireReply> {
+        let (run, reply) = (reply.run, parse_acquire_reply(&reply.value));
         match reply.ok_or_else(|| self.server.unexpected_reply_error("an acquire"))? {
             AcquireScriptReply::Reply(reply) => {
                 if reply == AcquireReply::Gone {
@@ -71,10 +105,11 @@ impl RedisInner {
         from: Predecessor,
         to: &LockRequest,
     ) -> Result<AcquireReply> {
-        let (mut call, slot) = self.build_call(&scripts::TRANSFER, to);
+        let (mut call, slot) = self.build_call(&scripts::TRANSFER, to, None);
         call.arg(whole_millis(to.ttl));
         call.arg(from.owner.to_string()).arg(from.token.get()).arg(u8::from(from.needs_tombstone));
-        match self.ask_for_grant(&scripts::TRANSFER, &call, slot, to).await?.0 {
+        let reply = self.ask_for_grant(&scripts::TRANSFER, &call, &[], slot, to).await?;
+        match parse_acquire_reply(&reply.value) {
             Some(AcquireScriptReply::AlreadyGranted(token)) => {
                 Ok(AcquireReply::Granted(token, Validity::FullTtl))
             }
@@ -88,23 +123,23 @@ impl RedisInner {
         &self,
         script: &Script,
         call: &Cmd,
+        followers: &[Cmd],
         slot: u16,
         waiter: &LockRequest,
-    ) -> Result<(Option<AcquireScriptReply>, Run)> {
+    ) -> Result<ScriptReply> {
         let (history, timeout_ms) = (&waiter.history, self.wait_timeout_ms(waiter.ttl));
         let replica_wait = match self.replicas.get() {
             Replicas::NONE => None,
             Replicas::Auto => Some(ReplicaWait::Auto { history, timeout_ms }),
             Replicas::Count(replicas) => Some(ReplicaWait::Count { replicas, timeout_ms }),
         };
-        let ScriptReply { value, acknowledged, run } =
-            self.send(self.runner(script, replica_wait), call, slot).await?;
-        let reply = replies::parse_acquire_reply(&value);
-        let Some(token) = reply.as_ref().and_then(AcquireScriptReply::token) else {
-            return Ok((reply, run));
+        let runner = ScriptRunner { followers, ..self.runner(script, replica_wait) };
+        let reply = self.send(runner, call, slot).await?;
+        let Some(token) = parse_acquire_reply(&reply.value).and_then(|it| it.token()) else {
+            return Ok(reply);
         };
-        if let Err(cause) = acknowledged {
-            let error = self.server.translate_error(&cause).mark_request_applied();
+        if let Err(cause) = &reply.acknowledged {
+            let error = self.server.translate_error(cause).mark_request_applied();
             match cause {
                 RequestError::NoReplicaCommand(..) => self.replicas.give_up(error)?,
                 // The sentinels will soon stand in for a dead replica.
@@ -115,8 +150,8 @@ impl RedisInner {
             }
         }
         self.observe_token(token.get());
-        history.confirm(run);
-        Ok((reply, run))
+        history.confirm(reply.run);
+        Ok(reply)
     }
 
     pub(super) async fn release(
@@ -128,7 +163,7 @@ impl RedisInner {
     ) -> Result<ReleaseReply> {
         let token = token.map_or(0, Token::get);
         self.observe_token(token);
-        let (mut call, slot) = self.build_call(&scripts::RELEASE, waiter);
+        let (mut call, slot) = self.build_call(&scripts::RELEASE, waiter, None);
         // The request that restores a forgotten lease could still be on its way.
         call.arg(token).arg(u8::from(tombstone || waiter.history.is_forgotten()));
         if let Some(cooldown) = cooldown {
@@ -198,7 +233,7 @@ impl RedisInner {
     pub(super) async fn restore(&self, leases: &[Renewal]) -> Vec<Result<RenewReply>> {
         let mut batch = self.new_batch(leases.len());
         for Renewal { waiter, token, ttl, .. } in leases {
-            let (mut call, slot) = self.build_call(&scripts::RESTORE, waiter);
+            let (mut call, slot) = self.build_call(&scripts::RESTORE, waiter, None);
             call.arg(whole_millis(*ttl)).arg(token.get());
             self.add_to_batch(&mut batch, call, slot);
         }
@@ -212,13 +247,19 @@ impl RedisInner {
 
     /// Starts a script call with the lock's keys, the waiter's owner value and the channel prefix.
     /// Returns the call and its cluster slot.
-    fn build_call(&self, script: &Script, waiter: &LockRequest) -> (Cmd, u16) {
+    fn build_call(
+        &self,
+        script: &Script,
+        waiter: &LockRequest,
+        extra_key: Option<String>,
+    ) -> (Cmd, u16) {
         let keys = self.prefix.keys(&waiter.name);
-        let mut call = script.call(4);
+        let mut call = script.call(4 + usize::from(extra_key.is_some()));
         call.arg(&keys.lock)
             .arg(keys.queue())
             .arg(keys.record())
             .arg(keys.leases())
+            .arg(extra_key)
             .arg(owner_value::owner_value(waiter, self.client))
             .arg(&self.channel_prefix);
         (call, keys.slot)
@@ -229,7 +270,7 @@ impl RedisInner {
         script: &'a Script,
         replica_wait: Option<ReplicaWait<'a>>,
     ) -> ScriptRunner<'a> {
-        ScriptRunner { script, replica_wait, holder: Some(self) }
+        ScriptRunner { script, replica_wait, holder: Some(self), followers: &[] }
     }
 
     /// Returns true if the rules of `replicas=auto` under Sentinel apply.

@@ -19,8 +19,13 @@ macro_rules! script {
     };
 }
 
-pub(crate) static ACQUIRE: ForkSafeLazy<Script> =
-    script!("lua/acquire_fast.lua", "lua/common.lua", "lua/queue.lua", "lua/acquire.lua");
+pub(crate) static ACQUIRE: ForkSafeLazy<Script> = script!(
+    "lua/follower.lua",
+    "lua/acquire_fast.lua",
+    "lua/common.lua",
+    "lua/queue.lua",
+    "lua/acquire.lua"
+);
 pub(crate) static RELEASE: ForkSafeLazy<Script> =
     script!("lua/release_fast.lua", "lua/common.lua", "lua/queue.lua", "lua/release.lua");
 pub(crate) static RENEW: ForkSafeLazy<Script> = script!("lua/renew.lua");

@@ -61,6 +61,8 @@ fn check_replicas_acknowledged(
 #[derive(Clone)]
 pub(crate) struct ScriptReply {
     pub(crate) value: Value,
+    /// The replies to the runner's followers, up to the first one that the server has rejected.
+    pub(crate) followers: Vec<Value>,
     /// The result of the [`ReplicaWait`], or `Ok` without one.
     pub(crate) acknowledged: Result<(), RequestError>,
     /// The run that has replied, if the runner has a `holder`.
@@ -74,11 +76,13 @@ pub(in crate::backend::redis) struct ScriptRunner<'a> {
     pub(crate) replica_wait: Option<ReplicaWait<'a>>,
     /// The backend, if the calls concern its own leases and so must follow the rules for restarts.
     pub(crate) holder: Option<&'a RedisInner>,
+    /// Further calls that share the pipeline and the [`ReplicaWait`] of a single call.
+    pub(crate) followers: &'a [Cmd],
 }
 
 impl<'a> ScriptRunner<'a> {
     pub(crate) fn new(script: &'a Script) -> Self {
-        ScriptRunner { script, replica_wait: None, holder: None }
+        ScriptRunner { script, replica_wait: None, holder: None, followers: &[] }
     }
 
     /// Runs one call with EVALSHA, and falls back to EVAL if the server hasn't cached the script.
@@ -110,16 +114,17 @@ impl<'a> ScriptRunner<'a> {
             Some(primary) => primary,
             None => Box::pin(self.find_primary(&manager, &connection, call, asking)).await?,
         };
-        let mut call = Cow::Borrowed(call);
-        if !primary.run.grace_left(Instant::now()).is_zero() {
+        let (mut call, mut runner, run) = (Cow::Borrowed(call), *self, primary.run);
+        if !run.grace_left(Instant::now()).is_zero() {
             call.to_mut().arg("grace");
+            runner.followers = &[];
         }
-        if !asking && self.replica_wait.is_none() {
+        if !asking && self.replica_wait.is_none() && runner.followers.is_empty() {
             let value = manager.send_on(&connection, &call).await?;
-            return Ok(ScriptReply { value, acknowledged: Ok(()), run: primary.run });
+            return Ok(ScriptReply { value, followers: Vec::new(), acknowledged: Ok(()), run });
         }
         // Boxed, so that the future of a call without replicas stays small.
-        Box::pin(self.run_pipeline(&manager, &connection, &primary, call.into_owned(), asking))
+        Box::pin(runner.run_pipeline(&manager, &connection, &primary, call.into_owned(), asking))
             .await
     }
 
@@ -133,6 +138,7 @@ impl<'a> ScriptRunner<'a> {
     ) -> Result<ScriptReply, RequestError> {
         let (started, slot) = (Instant::now(), self.is_cluster().then(|| slot(first_key(&call))));
         let mut commands = pipeline(call, asking);
+        self.followers.iter().for_each(|call| _ = commands.add_command(call.clone()));
         let mut attempt = None;
         match self.replica_wait {
             Some(ReplicaWait::Count { replicas, timeout_ms }) => {
@@ -147,6 +153,8 @@ impl<'a> ScriptRunner<'a> {
         let replies = manager.send_all_on(connection, &commands).await?;
         let mut replies = replies.into_iter().skip(asking.into());
         let value = replies.next().ok_or(RequestError::NoNodeForSlot)??;
+        let followers = Vec::from_iter(replies.by_ref().take(self.followers.len()));
+        let followers = followers.into_iter().map_while(Result::ok).collect();
         let endpoint = manager.endpoint();
         let acknowledged = match (self.replica_wait, attempt, endpoint) {
             (Some(ReplicaWait::Count { replicas, timeout_ms }), ..) => {
@@ -168,7 +176,7 @@ impl<'a> ScriptRunner<'a> {
             }
             _ => Ok(()),
         };
-        Ok(ScriptReply { value, acknowledged, run: primary.run })
+        Ok(ScriptReply { value, followers, acknowledged, run: primary.run })
     }
 
     /// Runs many calls of the script in one pipeline. Each call has its own result.
@@ -240,7 +248,12 @@ impl<'a> ScriptRunner<'a> {
             }
             _ => (manager.send_all_on(&connection, calls).await?, Ok(())),
         };
-        let reply = |value| ScriptReply { value, acknowledged: acknowledged.clone(), run };
+        let reply = |value| ScriptReply {
+            value,
+            followers: Vec::new(),
+            acknowledged: acknowledged.clone(),
+            run,
+        };
         Ok(results.into_iter().map(|result| result.map(reply)).collect())
     }
 

@@ -1,0 +1,216 @@
+//! Lets the first request for one name of a lock also take the free names that follow it.
+//!
+//! That name goes the usual way, with its queue, retries and timeouts. Its followers are only asked
+//! for once. If the reply is missing, they are withdrawn, and the remaining names go one by one.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{join, join_all};
+use tokio::sync::oneshot::{self, error::TryRecvError};
+use tokio_util::task::TaskTracker;
+
+use super::client_inner::{ClientInner, ClientRef};
+use super::withdrawal::withdraw_all;
+use crate::backend::{Backend, ReplyFuture};
+use crate::error::{Error, Result};
+use crate::name::Name;
+use crate::protocol::messages::{AcquireMode, AcquireReply, FollowerGrants, LockRequest};
+use crate::protocol::owner::OwnerId;
+use crate::protocol::runs::GrantHistory;
+use crate::protocol::timing::Validity;
+use crate::protocol::waiter::Grant;
+use crate::runtime::clock::{Instant, with_timeout};
+use crate::token::Token;
+
+/// For each name of its lock, an acquire may ask for this many followers in vain. So its work stays
+/// linear, however many names are busy.
+const MISSES_PER_NAME: usize = 4;
+/// The most followers that are asked for in separate requests at the same time.
+const MAX_SEPARATE_FOLLOWERS: usize = 64;
+
+/// The names that an acquire has yet to take. Dropping it gives back the followers in flight.
+pub(super) struct Followers {
+    client: ClientRef,
+    names: std::vec::IntoIter<Name>,
+    misses_left: usize,
+    /// True until the current name's first request is sent.
+    may_send: bool,
+    sent: Option<Sent>,
+    withdrawals: TaskTracker,
+}
+
+/// The followers of one request.
+struct Sent {
+    requests: Arc<[Arc<LockRequest>]>,
+    at: Instant,
+    /// Closes without a value if the request's outcome is unknown.
+    reply: oneshot::Receiver<FollowerGrants>,
+}
+
+impl Followers {
+    pub(super) fn new(client: &Arc<ClientInner>, names: &[Name]) -> Self {
+        Followers {
+            client: ClientRef::new(client.clone()),
+            names: Vec::from(names).into_iter(),
+            misses_left: names.len() * MISSES_PER_NAME,
+            may_send: false,
+            sent: None,
+            withdrawals: TaskTracker::new(),
+        }
+    }
+
+    /// Returns the next name that the acquire doesn't hold.
+    pub(super) fn next_name(&mut self) -> Option<Name> {
+        self.may_send = true;
+        self.names.next()
+    }
+
+    /// Sends a request for the current name. Only its first one has followers.
+    pub(super) fn send(
+        &mut self,
+        waiter: &Arc<LockRequest>,
+        mode: AcquireMode,
+    ) -> ReplyFuture<AcquireReply> {
+        let backend = self.client.backend.clone();
+        if !std::mem::take(&mut self.may_send) {
+            return backend.acquire(waiter, mode);
+        }
+        let next = self.names.as_slice();
+        let together = backend.max_followers(waiter, next);
+        // Two tries with separate requests could each get a part of the names, and both would fail.
+        let is_separate = together == 0 && mode == AcquireMode::Enqueue && backend.has_shards();
+        let most = if is_separate { MAX_SEPARATE_FOLLOWERS } else { together };
+        let next = &next[..next.len().min(most).min(self.misses_left)];
+        // A follower must not pass the callers that wait in this client.
+        let next = &next[..self.client.local_queues.count_unwanted(next)];
+        if next.is_empty() {
+            return backend.acquire(waiter, mode);
+        }
+        let requests: Arc<[_]> = next.iter().map(|name| follower(waiter, name)).collect();
+        let request = match is_separate {
+            true => Box::pin(ask_separately(backend.clone(), waiter.clone(), requests.clone())),
+            false => backend.acquire_with_followers(waiter, mode, &requests),
+        };
+        let ((sender, reply), waiter) = (oneshot::channel(), waiter.clone());
+        self.misses_left -= requests.len();
+        self.sent = Some(Sent { requests, at: Instant::now(), reply });
+        Box::pin(async move {
+            let (reply, grants) = match request.await {
+                Ok((reply, grants)) => (Ok(reply), grants),
+                Err(error) if may_have_written(&error) => return Err(error),
+                // The error may be a follower's. If it is the waiter's, no name was granted.
+                Err(_) => match backend.acquire(&waiter, mode).await {
+                    Err(error) if !may_have_written(&error) => (Err(error), Vec::new()),
+                    reply => return reply,
+                },
+            };
+            let _ = sender.send(grants);
+            reply
+        })
+    }
+
+    /// Returns the granted followers, once the current name is held. They then count as taken.
+    ///
+    /// If their reply is missing, or has used up half their ttl, the caller must
+    /// [`roll_back`](Self::roll_back) the followers instead.
+    pub(super) fn take_granted(&mut self) -> Option<Vec<(Arc<LockRequest>, Grant)>> {
+        let Some(Sent { requests, at: sent, reply }) = &mut self.sent else {
+            return Some(Vec::new());
+        };
+        let (sent, ttl) = (*sent, requests[0].ttl);
+        let is_timely = sent.until(Instant::now()) <= ttl / 2;
+        let Some(grants) = is_timely.then(|| reply.try_recv().ok()).flatten() else {
+            self.misses_left = 0;
+            return None;
+        };
+        self.misses_left += grants.len();
+        self.names.by_ref().take(grants.len()).for_each(drop);
+        let grant = |(token, validity): (Token, Validity)| Grant {
+            token,
+            sent,
+            deadline: validity.deadline(sent, ttl),
+        };
+        let granted = requests.iter().cloned().zip(grants.into_iter().map(grant)).collect();
+        self.sent = None;
+        Some(granted)
+    }
+
+    /// Withdraws the followers that may have been granted, in the background.
+    pub(super) fn give_back(&mut self) {
+        let Some(Sent { requests, mut reply, .. }) = self.sent.take() else { return };
+        let granted = reply.try_recv().map(|grants| grants.len());
+        if granted == Ok(0) || self.client.is_forked() {
+            return;
+        }
+        let client = self.client.clone();
+        self.client.spawn_cleanup(self.withdrawals.track_future(async move {
+            let granted = match granted {
+                Err(TryRecvError::Empty) => reply.await.map(|grants| grants.len()).ok(),
+                granted => granted.ok(),
+            };
+            let in_doubt = &requests[..granted.unwrap_or(requests.len())];
+            withdraw_all(&client, in_doubt, granted.is_none()).await
+        }));
+    }
+
+    /// Gives the followers back, and waits up to `timeout` until their names are free.
+    pub(super) async fn roll_back(&mut self, timeout: Duration) {
+        self.give_back();
+        self.withdrawals.close();
+        with_timeout(timeout, self.withdrawals.wait()).await;
+    }
+}
+
+impl Drop for Followers {
+    fn drop(&mut self) {
+        self.give_back();
+    }
+}
+
+fn follower(waiter: &LockRequest, name: &Name) -> Arc<LockRequest> {
+    Arc::new(LockRequest {
+        owner: OwnerId::random(),
+        name: name.clone(),
+        metadata: waiter.metadata.clone(),
+        history: GrantHistory::default(),
+        ..*waiter
+    })
+}
+
+fn may_have_written(error: &Error) -> bool {
+    error.is_transient() || error.was_request_applied()
+}
+
+/// Does the work of [`Backend::acquire_with_followers`] in two rounds of concurrent requests.
+///
+/// The first round looks at the followers, so that only a race takes a name behind a busy one.
+async fn ask_separately(
+    backend: Arc<dyn Backend>,
+    waiter: Arc<LockRequest>,
+    followers: Arc<[Arc<LockRequest>]>,
+) -> Result<(AcquireReply, FollowerGrants)> {
+    let reply = backend.acquire(&waiter, AcquireMode::Enqueue);
+    let infos = join_all(followers.iter().map(|it| backend.inspect(&it.name)));
+    let (reply, infos) = join(reply, infos).await;
+    let reply = reply?;
+    if !matches!(reply, AcquireReply::Granted(..)) {
+        return Ok((reply, Vec::new()));
+    }
+    let free = infos.iter().take_while(|info| info.as_ref().is_ok_and(|it| !it.is_in_use()));
+    let tries = followers.iter().take(free.count()).map(|it| backend.acquire(it, AcquireMode::Try));
+    let (mut grants, mut surplus) = (Vec::new(), Vec::new());
+    for (index, reply) in join_all(tries).await.into_iter().enumerate() {
+        match reply? {
+            AcquireReply::Granted(token, validity) if index == grants.len() => {
+                grants.push((token, validity));
+            }
+            AcquireReply::Granted(token, _) => {
+                surplus.push(backend.release(&followers[index], Some(token), false));
+            }
+            _ => {}
+        }
+    }
+    join_all(surplus).await.into_iter().try_for_each(|reply| reply.map(drop))?;
+    Ok((reply, grants))
+}
