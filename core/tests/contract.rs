@@ -27,6 +27,7 @@ mod contract {
     mod diagnostics;
     #[cfg(feature = "file")]
     mod file_backend;
+    mod followers;
     mod g01_exclusion;
     mod g02_deadline;
     mod g03_fencing;

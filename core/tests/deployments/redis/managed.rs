@@ -5,7 +5,7 @@ use std::time::Instant;
 use fencelock::{Client, ErrorKind, LockOptions, Safety};
 use fencelock_testkit::redis::{CommandProxy, RedisServer};
 
-use crate::common::{expect_soon, lock, ms, spawn_waiter};
+use crate::common::{expect_soon, is_taken, lock, ms, spawn_waiter};
 
 fn server_without(command: &str) -> RedisServer {
     RedisServer::start_with(&["--rename-command", command, ""])
@@ -151,5 +151,34 @@ async fn g10_connect_names_the_cure_if_a_proxy_rejects_the_text_of_scripts() {
             Some(if is_rejected { CommandProxy::rejection(error) } else { words })
         });
         assert_unsupported(&proxy.url(), "script_check_enable").await;
+    }
+}
+
+/// Such a proxy sends a script to the server of its first key. Here, a prefix stands for a server.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g1_each_name_of_a_lock_is_stored_on_its_own_server_behind_a_sharding_proxy() {
+    let server = RedisServer::start();
+    for rejects_other_shards in [false, true] {
+        let proxy = CommandProxy::to(server.port(), move |mut words| {
+            if words[0].starts_with("EVAL") {
+                let shard = |key: &str| key.bytes().last().unwrap() / 2 % 2;
+                let count: usize = words[2].parse().unwrap();
+                let (first, keys) = (shard(&words[3]), &mut words[3..3 + count]);
+                if rejects_other_shards && keys.iter().any(|key| shard(key) != first) {
+                    return Some(CommandProxy::rejection("CROSSSLOT Keys don't hash to one slot"));
+                }
+                keys.iter_mut().for_each(|key| key.insert_str(0, &format!("shard {first} ")));
+            }
+            Some(words)
+        });
+        let (client, rival) =
+            tokio::join!(Client::connect(&proxy.url()), Client::connect(&proxy.url()));
+        let (client, rival) = (client.unwrap(), rival.unwrap());
+        let names = Vec::from_iter((0..10).map(|number| format!("name {number}")));
+        let lease = client.lock_all(&names).unwrap().try_acquire().await.unwrap();
+        for name in &names {
+            assert!(is_taken(rival.lock(name).unwrap().try_acquire().await), "{name}");
+        }
+        lease.release().await.unwrap();
     }
 }

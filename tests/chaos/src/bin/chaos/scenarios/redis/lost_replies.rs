@@ -11,14 +11,14 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use fencelock::{Client, LockOptions};
 use fencelock_chaos::clock::ms;
-use fencelock_testkit::proxy::{Direction, Fault, Proxy};
+use fencelock_testkit::proxy::Proxy;
 use fencelock_testkit::redis::RedisServer;
 use futures_util::future::try_join_all;
 
 use self::tasks::{LeaseChecker, ReleaseResult};
 use super::monitor::{Command, Monitor};
 use crate::outcome::Outcome;
-use crate::scenarios::leftovers;
+use crate::scenarios::{inject_faults, leftovers};
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
@@ -72,26 +72,6 @@ pub(crate) async fn run(options: Options) -> Result<Outcome> {
     check_releases(&releases, &released, &mut outcome);
     outcome.publish("Redis: connections break, and replies get lost", faults, releases.len(), None);
     Ok(outcome)
-}
-
-/// Injects one fault after the other, and returns their number.
-async fn inject_faults(proxy: Arc<Proxy>, stop: Arc<AtomicBool>) -> u32 {
-    let mut count = 0;
-    while !stop.load(Ordering::Relaxed) {
-        tokio::time::sleep(ms(fastrand::u64(50..400))).await;
-        let direction = if fastrand::bool() { Direction::Requests } else { Direction::Replies };
-        let fault = match fastrand::u32(0..4) {
-            0 => Fault::ResetAfter(ms(fastrand::u64(0..20))),
-            1 => Fault::Discard,
-            2 => Fault::CloseAfterBytes(fastrand::usize(1..2000)),
-            _ => Fault::Delay(ms(fastrand::u64(50..600))),
-        };
-        proxy.inject(direction, fault);
-        tokio::time::sleep(ms(fastrand::u64(20..500))).await;
-        proxy.heal();
-        count += 1;
-    }
-    count
 }
 
 /// Returns the owner ids that deleted their lock by a release.
