@@ -5,9 +5,8 @@
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
-use mongodb::bson::{Bson, Document, RawArrayBuf, doc, rawdoc};
+use mongodb::bson::{Bson, Document, RawArrayBuf, RawDocumentBuf, doc, rawdoc};
 
 use super::document::SCHEMA_VERSION;
 use super::error::RequestError;
@@ -47,6 +46,12 @@ impl UncontendedCache {
         entry.load(Ordering::Relaxed) == fingerprint
     }
 
+    /// Returns true if the lock was contended, and no release has found it without waiters since.
+    pub(super) fn is_contended(&self, name: &Name) -> bool {
+        let (entry, fingerprint) = self.entry_and_fingerprint(name);
+        entry.load(Ordering::Relaxed) == fingerprint | CONTENDED_BIT
+    }
+
     /// Disables the fast path for a lock that is contended.
     pub(super) fn mark_contended(&self, name: &Name) {
         let (entry, fingerprint) = self.entry_and_fingerprint(name);
@@ -79,15 +84,8 @@ impl MongoDbInner {
         &self,
         waiter: &LockRequest,
     ) -> Result<Option<Token>, RequestError> {
-        let filter = rawdoc! {
-            "_id": waiter.name.as_str(),
-            "v": SCHEMA_VERSION,
-            "h": {},
-            "q": {},
-            "x": [],
-            "t": { "$gt": 0_i64 },
-        };
-        let pipeline = grant_pipeline(waiter, self.client);
+        let filter = free_filter(&waiter.name);
+        let pipeline = RawArrayBuf::from_iter([grant_stage(waiter, self.client)]);
         let fields = rawdoc! { "v": 1, "t": 1 };
         let timeout = self.request_timeout_for(waiter.ttl);
         let Some(found) =
@@ -126,26 +124,37 @@ impl MongoDbInner {
         Ok(token.and_then(Token::new))
     }
 
-    /// Releases each of these exclusive leases that is still held and has no waiter. Returns false
-    /// if any wasn't released, so that the caller must fall back to the full pipeline.
+    /// Releases this exclusive lease if it is still held and has no waiter. Returns false
+    /// otherwise, so that the caller must fall back to the full pipeline.
     pub(super) async fn fast_release(
         &self,
-        leases: &[(&LockRequest, Token)],
-        timeout: Duration,
+        waiter: &LockRequest,
+        token: Token,
     ) -> Result<bool, RequestError> {
-        let pipeline = release_pipeline();
-        let statements = leases.iter().map(|&(waiter, token)| {
-            let mut filter = lease_filter(waiter, token);
-            filter.insert("q", doc! {});
-            rawdoc! { "q": to_raw_document(&filter), "u": pipeline.clone() }
-        });
-        Ok(self.store.update_batch(statements.collect(), timeout).await?.matched == leases.len())
+        let mut filter = lease_filter(waiter, token);
+        filter.insert("q", doc! {});
+        let statement = rawdoc! { "q": to_raw_document(&filter), "u": release_pipeline() };
+        let timeout = self.request_timeout_for(waiter.ttl);
+        let write = self.store.update_batch(RawArrayBuf::from_iter([statement]), timeout).await?;
+        Ok(write.matched == 1)
     }
 }
 
-/// Returns a short pipeline that grants the lock unconditionally. The caller's filter must match
-/// only a free lock without waiters.
-fn grant_pipeline(waiter: &LockRequest, client: ClientId) -> RawArrayBuf {
+/// Returns a filter that matches a lock's document only if it has no holders, waiters or tombstones.
+pub(super) fn free_filter(name: &Name) -> RawDocumentBuf {
+    rawdoc! {
+        "_id": name.as_str(),
+        "v": SCHEMA_VERSION,
+        "h": {},
+        "q": {},
+        "x": [],
+        "t": { "$type": "long", "$gt": 0_i64 },
+        "u": { "$type": "date" },
+    }
+}
+
+/// Returns a stage that grants the lock unconditionally. The caller must use [`free_filter`].
+pub(super) fn grant_stage(waiter: &LockRequest, client: ClientId) -> RawDocumentBuf {
     let until = doc! { "$add": ["$$NOW", to_millis(waiter.ttl)] };
     let mut holders = Document::new();
     holders.insert(
@@ -161,7 +170,7 @@ fn grant_pipeline(waiter: &LockRequest, client: ClientId) -> RawArrayBuf {
             "u": until.clone(),
         },
     );
-    single_set_stage_pipeline(doc! {
+    to_raw_document(&doc! { "$set": {
         "t": next_token(),
         // `$set` would merge a plain document into the existing holders (`h`). Wrapping the
         // document in `$cond` makes `$set` replace them.
@@ -169,7 +178,7 @@ fn grant_pipeline(waiter: &LockRequest, client: ClientId) -> RawArrayBuf {
         "u": until.clone(),
         "z": "$$NOW",
         "purge": purge_date(until.into()),
-    })
+    } })
 }
 
 /// Returns a short pipeline that claims a reservation. It also restarts the claim window of the
@@ -194,7 +203,7 @@ fn claim_pipeline(key: &str) -> RawArrayBuf {
 
 /// Returns a short pipeline that removes all leases. The caller's filter must match only if the
 /// caller holds the lock and the queue is empty.
-fn release_pipeline() -> RawArrayBuf {
+pub(super) fn release_pipeline() -> RawArrayBuf {
     single_set_stage_pipeline(doc! { "h": { "$literal": {} }, "u": epoch(), "z": "$$NOW" })
 }
 

@@ -16,7 +16,7 @@ use std::time::Duration;
 use mongodb::bson::{Bson, DateTime, Document, RawArrayBuf, RawDocumentBuf, bson, doc, rawdoc};
 
 use super::cooldown;
-use super::document::SCHEMA_VERSION;
+use super::document::{self, SCHEMA_VERSION};
 use crate::protocol::messages::{AcquireMode, LockRequest};
 use crate::protocol::owner::{ClientId, OwnerId};
 use crate::runtime::fork::ForkSafeLazy;
@@ -111,21 +111,38 @@ pub(super) fn release(
     cooldown: Duration,
     is_in_batch: bool,
 ) -> RawArrayBuf {
+    release_key(owner_key(waiter.owner).into(), client, tombstone, cooldown, is_in_batch)
+}
+
+/// Returns the pipeline that releases the only lease. The caller's filter must check its owner.
+pub(super) fn release_holder(client: ClientId, is_in_batch: bool) -> RawArrayBuf {
+    let key =
+        bson!({ "$let": { "vars": { "lease": document::first_holder() }, "in": "$$lease.k" } });
+    release_key(key, client, false, Duration::ZERO, is_in_batch)
+}
+
+fn release_key(
+    key: Bson,
+    client: ClientId,
+    tombstone: bool,
+    cooldown: Duration,
+    is_in_batch: bool,
+) -> RawArrayBuf {
     static TEMPLATE: ForkSafeLazy<PipelineTemplate> = ForkSafeLazy::new(|| {
         PipelineTemplate::new(
             release_and_dequeue_stages(),
             [add_tombstone_stage(), cooldown::wake_stage()],
         )
     });
-    TEMPLATE.with_parameters(rawdoc! {
-        "_owner": waiter.owner.to_string(),
-        "_key": owner_key(waiter.owner),
+    TEMPLATE.with_parameters(to_raw_document(&doc! {
+        "_owner": owner_id_from_key(key.clone()),
+        "_key": key,
         "_client": client.to_string(),
         "_tombstone": tombstone,
         "_cooldown": to_millis(cooldown),
         "_least_window": if is_in_batch { LONG_CLAIM_WINDOW_MS } else { 0 },
         "_revoke_up_to": 0_i64,
-    })
+    }))
 }
 
 /// Returns the pipeline that revokes all leases with a token up to `max_token`, and records them as
@@ -167,23 +184,11 @@ fn initialize_stage() -> Document {
         { "$eq": [{ "$type": "$q" }, "object"] },
         { "$eq": [{ "$type": "$x" }, "array"] },
     ] };
-    let fresh = doc! {
-        "_id": "$_id",
-        "v": SCHEMA_VERSION,
-        "t": 0_i64,
-        "l": 0_i64,
-        "h": { "$literal": {} },
-        "u": epoch(),
-        "q": { "$literal": {} },
-        "d": far_future(),
-        "n": "", "w": "",
-        "x": { "$literal": [] }, "z": epoch(), "purge": epoch(),
-    };
-    let mut foreign = fresh.clone();
+    let mut foreign = document::fresh_document();
     foreign.insert("_foreign", "$$ROOT");
     doc! { "$replaceWith": { "$cond": [
         { "$or": [new, is_lock] },
-        { "$mergeObjects": [fresh, "$$ROOT"] },
+        { "$mergeObjects": [document::fresh_document(), "$$ROOT"] },
         foreign,
     ] } }
 }
@@ -527,8 +532,8 @@ fn waiter_expiry(waiter: &str) -> Document {
     ] }
 }
 
-fn owner_id_from_key(key: &str) -> Document {
-    doc! { "$substrBytes": [key, 1, 32] }
+fn owner_id_from_key(key: impl Into<Bson>) -> Document {
+    doc! { "$substrBytes": [key.into(), 1, 32] }
 }
 
 /// Returns an expression that merges `fields` into the caller's own entry in `entries`. `fields`
@@ -577,7 +582,7 @@ pub(super) fn epoch() -> Bson {
 }
 
 /// Returns the end of the year 9999, the latest date that all MongoDB drivers can represent.
-fn far_future() -> Bson {
+pub(super) fn far_future() -> Bson {
     DateTime::from_millis(253_402_300_799_000).into()
 }
 

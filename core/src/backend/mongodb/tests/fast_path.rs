@@ -146,7 +146,7 @@ async fn g6_a_fast_release_leaves_another_holders_lease_alone() {
     let next = expect_granted(other.acquire(&holder, AcquireMode::Enqueue).await.unwrap());
     let before = fixture.document().await;
     for token in [token, next] {
-        let released = fixture.mongo.inner.fast_release(&[(&late, token)], TTL).await;
+        let released = fixture.mongo.inner.fast_release(&late, token).await;
         assert!(!released.unwrap(), "{token} of {next}");
         assert_eq!(fixture.document().await, before);
     }
@@ -165,30 +165,4 @@ async fn g8_a_fast_grant_after_a_lost_lease_counts_that_one_as_lost() {
     fixture.hold(TTL).await;
     assert_eq!(number(&fixture.document().await, "l"), token.get());
     assert_eq!(fixture.release(&lost, token).await, ReleaseReply::Lost);
-}
-
-#[tokio::test]
-#[ignore = "needs a server: make test-core"]
-async fn g7_a_batch_releases_only_leases_without_waiters_and_can_be_repeated() {
-    let fixture = Fixture::new().await;
-    let mut leases = Vec::new();
-    for name in ["n", "m", "k", "j"] {
-        let holder = waiter(name, TTL);
-        let token = expect_granted(fixture.enqueue(&holder).await);
-        leases.push((holder, token));
-    }
-    let release_batch = |leases: &[_]| fixture.mongo.release_batch(leases.to_vec());
-    assert!(release_batch(&leases[2..]).await.unwrap());
-
-    let next = waiter("n", TTL);
-    expect_queued(fixture.enqueue(&next).await);
-    assert!(!release_batch(&leases[..2]).await.unwrap());
-    assert_eq!(fixture.holder().await, Some(leases[0].0.owner.to_string()));
-    for name in ["m", "k", "j"] {
-        expect_granted(fixture.try_acquire(&waiter(name, TTL)).await);
-    }
-    for (holder, token) in &leases {
-        assert_eq!(fixture.release(holder, *token).await, ReleaseReply::Released);
-    }
-    assert_eq!(fixture.holder().await, Some(next.owner.to_string()));
 }

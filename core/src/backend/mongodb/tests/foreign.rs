@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn foreign_documents() -> Vec<Document> {
+pub(super) fn foreign_documents() -> Vec<Document> {
     let now = DateTime::now();
     // Has every field of a lock, so only the schema version shows that it is foreign.
     let whole = doc! {

@@ -30,6 +30,7 @@ use crate::token::Token;
 mod acquire;
 mod admin;
 mod backlog;
+mod batch;
 mod fast_path;
 mod foreign;
 mod handover;
