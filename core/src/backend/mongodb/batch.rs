@@ -64,7 +64,8 @@ impl MongoDbInner {
 
     /// Grants the locks up to the first that isn't plainly free, and returns their tokens.
     async fn grant_free_names(&self, all: &[Arc<LockRequest>]) -> Result<Vec<Token>> {
-        let translate = |error| self.store.translate_error(&error);
+        // Even a permanent error can follow the grants of earlier statements.
+        let translate = |error| self.store.translate_error(&error).mark_request_applied();
         self.ensure_ttl_index(&all[0]).await;
         let mut fresh = document::fresh_document();
         // As in the full pipeline, a new document records all lower tokens as lost.

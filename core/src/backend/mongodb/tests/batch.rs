@@ -179,6 +179,20 @@ async fn g8_a_batch_that_fails_after_its_write_can_be_retried_and_withdrawn() {
 
 #[tokio::test]
 #[ignore = "needs a server: make test-core"]
+async fn g7_a_permanent_error_in_a_batch_tells_the_caller_to_withdraw() {
+    let fixture = Fixture::new().await;
+    let store = &fixture.mongo.inner.store;
+    let create =
+        doc! { "create": store.collection.as_str(), "validator": { "_id": { "$ne": "z" } } };
+    store.database().run_command(create).await.unwrap();
+    let all = waiters(&["a", "n", "z"]);
+    let error = fixture.try_batch(&all).await.unwrap_err();
+    assert!(!error.is_transient() && error.was_request_applied(), "{error}");
+    assert_eq!(fixture.holder().await, Some(all[1].owner.to_string()));
+}
+
+#[tokio::test]
+#[ignore = "needs a server: make test-core"]
 async fn g1_a_batch_fails_if_its_read_lacks_a_lease() {
     // The read finds this lease under another name, so it looks as if it was force-released.
     let fixture = Fixture::new().await;
