@@ -166,21 +166,21 @@ fn slot_hash_input(key: &[u8]) -> &[u8] {
 
 /// Returns a hash tag that maps a key to `slot`.
 fn hash_tag_for_slot(slot: u16) -> String {
-    base36(SLOT_HASH_TAGS[usize::from(slot)])
+    String::from_utf8_lossy(base36(SLOT_HASH_TAGS[usize::from(slot)], &mut [0; 7])).into_owned()
 }
 
 /// For each slot, the smallest number whose base-36 text hashes to that slot.
 ///
 /// Stored keys contain these tags, so every fencelock version must compute the same table. The text
 /// uses the digits `0`–`9` and `a`–`z`. The most significant digit comes first, without leading
-/// zeros. Each process builds the table once, in a few milliseconds.
+/// zeros. Each process builds the table once, from the first 87,573 numbers.
 static SLOT_HASH_TAGS: ForkSafeLazy<Box<[u32]>> = ForkSafeLazy::new(|| {
     const NO_TAG_YET: u32 = u32::MAX;
     let mut tags = vec![NO_TAG_YET; usize::from(SLOT_COUNT)].into_boxed_slice();
     let mut missing = tags.len();
     let mut number = 0;
     while missing > 0 {
-        let entry = &mut tags[usize::from(slot(base36(number).as_bytes()))];
+        let entry = &mut tags[usize::from(slot(base36(number, &mut [0; 7])))];
         if *entry == NO_TAG_YET {
             *entry = number;
             missing -= 1;
@@ -190,13 +190,15 @@ static SLOT_HASH_TAGS: ForkSafeLazy<Box<[u32]>> = ForkSafeLazy::new(|| {
     tags
 });
 
-fn base36(mut number: u32) -> String {
-    let mut text = Vec::with_capacity(4);
+/// Writes `number` to the end of `buffer`, which fits any `u32`, and returns its digits.
+fn base36(mut number: u32, buffer: &mut [u8; 7]) -> &[u8] {
+    let mut start = buffer.len();
     loop {
-        text.push(char::from_digit(number % 36, 36).unwrap_or('0'));
+        start -= 1;
+        buffer[start] = b"0123456789abcdefghijklmnopqrstuvwxyz"[(number % 36) as usize];
         number /= 36;
         if number == 0 {
-            return text.iter().rev().collect();
+            return &buffer[start..];
         }
     }
 }

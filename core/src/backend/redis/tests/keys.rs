@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use super::super::keys::{Prefix, slot};
+use super::super::keys::{Prefix, SLOT_COUNT, slot};
 use super::*;
 use crate::ErrorKind;
 
@@ -81,6 +81,18 @@ fn g1_the_layout_of_keys_is_fixed() {
 }
 
 const TAG_OF_ORDERS_42: &str = "1u5";
+
+#[test]
+fn g1_the_tags_of_all_slots_are_fixed() {
+    let prefix = Prefix::new("").unwrap();
+    let tag = |slot| {
+        let key = prefix.permission_test_key_in_slot(slot).unwrap();
+        key.split(['{', '}']).nth(1).unwrap().to_owned()
+    };
+    let tags: Vec<_> = (0..SLOT_COUNT).map(tag).collect();
+    let sha1 = redis::Script::new(&tags.join(",")).get_hash().to_owned();
+    assert_eq!(sha1, "10d338c0fd7e90d8efbd375f5ed2a449c939421f");
+}
 
 #[test]
 fn g1_slots_are_those_of_redis_cluster() {
