@@ -13,6 +13,7 @@ use fencelock::Result;
 use fencelock::engine::EventLoop;
 use fencelock_shared::operation::{self, BoxedOperation};
 use fencelock_shared::{OpenClient, Output, Runtime, runtime};
+use futures_util::FutureExt;
 use futures_util::future::join_all;
 use napi::bindgen_prelude::{Either6, Function, FunctionRef, Unknown};
 use napi::threadsafe_function::{ThreadsafeFunction, ThreadsafeFunctionCallMode};
@@ -63,6 +64,8 @@ struct QueueState {
     closed: bool,
     /// True while the event loop reads replies. It takes the results right after that.
     is_reading: bool,
+    /// True from a call of the waker until the event loop takes the entries.
+    is_woken: bool,
     ended: Vec<(CallId, bool, Result<Output>)>,
     warnings: Vec<Warning>,
     /// The clients that this environment has connected. It closes them when it ends.
@@ -71,24 +74,31 @@ struct QueueState {
 
 impl CompletionQueue {
     fn push(&self, id: CallId, awaited: bool, outcome: Result<Output>) {
-        self.add(|state| state.ended.push((id, awaited, outcome)));
+        // A watch that ends without a loss has nothing to report, so it waits for the next result,
+        // which is usually that of the release.
+        let may_wait = !awaited && outcome.is_ok();
+        self.add(may_wait, |state| state.ended.push((id, awaited, outcome)));
     }
 
     /// Queues a warning. Returns false if this environment can't show it.
     pub(crate) fn warn(&self, is_bug: bool, message: &str) -> bool {
-        self.add(|state| state.warnings.push(Warning { is_bug, message: message.to_owned() }))
+        let warning = Warning { is_bug, message: message.to_owned() };
+        self.add(false, |state| state.warnings.push(warning))
     }
 
     /// Adds an entry and wakes the event loop. Dropping an undelivered entry releases its lease.
-    fn add(&self, add: impl FnOnce(&mut QueueState)) -> bool {
+    ///
+    /// If the entry `may_wait` and is the only one, the next entry wakes the event loop for both.
+    fn add(&self, may_wait: bool, add: impl FnOnce(&mut QueueState)) -> bool {
         let mut state = self.state();
         if state.closed {
             return false;
         }
-        let is_woken = state.is_reading || !state.ended.is_empty() || !state.warnings.is_empty();
+        let skips_wake = state.is_reading || state.is_woken || (may_wait && state.ended.is_empty());
+        state.is_woken |= !skips_wake;
         add(&mut state);
         drop(state);
-        is_woken || self.waker.call((), ThreadsafeFunctionCallMode::NonBlocking) == Status::Ok
+        skips_wake || self.waker.call((), ThreadsafeFunctionCallMode::NonBlocking) == Status::Ok
     }
 
     /// Reads the replies that have arrived. Returns true if there are results or warnings.
@@ -185,12 +195,12 @@ impl Bridge {
         Ok(Bridge { queue, on_wake, event_loop, is_worker, next_id, awaited })
     }
 
-    /// Returns the results and warnings since the last call. It must empty the queue, because only
-    /// the first entry of an empty queue wakes the event loop.
+    /// Returns the results and warnings since the last call.
     #[napi(catch_unwind)]
     pub fn drain(&self, env: Env) -> Drained {
         let (ended, warnings) = {
             let mut state = self.queue.state();
+            state.is_woken = false;
             (std::mem::take(&mut state.ended), std::mem::take(&mut state.warnings))
         };
         let awaited = ended.iter().filter(|(_, awaited, _)| *awaited).count();
@@ -238,9 +248,13 @@ impl Bridge {
         let id = self.next_id.get();
         let queue = self.queue.clone();
         let ended = move |outcome| queue.push(id, awaited, outcome);
-        // The other calls only watch a lease, and get no reply.
-        let event_loop = self.event_loop.get_or_init(|| self.attach_event_loop(env));
-        operation::start_in(event_loop.as_ref().filter(|_| awaited), work, ended)?;
+        match self.event_loop.get_or_init(|| self.attach_event_loop(env)) {
+            Some(event_loop) if !awaited => {
+                runtime::check_open()?;
+                event_loop.start_watch(work.map(ended));
+            }
+            event_loop => drop(operation::start_in(event_loop.as_ref(), work, ended)?),
+        }
         self.next_id.set(id + 1.0);
         if awaited {
             if self.awaited.get() == 0 {

@@ -76,6 +76,41 @@ await client.close()
   assert.ok(switches < 300, `${switches}`)
 })
 
+test("a lease's signal wakes no other thread", {
+  skip: process.platform !== 'linux' && 'reads /proc',
+}, async (t) => {
+  const code = `
+const { readdirSync, readFileSync } = await import('node:fs')
+const { setTimeout: sleep } = await import('node:timers/promises')
+function engineSwitches() {
+  const status = (id) => readFileSync('/proc/self/task/' + id + '/status', 'utf8')
+  const engine = readdirSync('/proc/self/task').map(status).find((text) => /^Name:\\sfencelock$/m.test(text))
+  return Number(/^voluntary_ctxt_switches:\\s(\\d+)/m.exec(engine)[1])
+}
+const lock = (await fencelock.connect('memory:')).lock('a')
+const cycle = () => lock.using(({ signal }) => sleep(15, undefined, { signal }))
+for (let i = 0; i < 10; i++) await cycle()
+const before = engineSwitches()
+for (let i = 0; i < 40; i++) await cycle()
+console.log(engineSwitches() - before)
+`
+  const switches = Number(await new Program(t, code).line())
+  // If the engine watched the lease, it would wake up at least once in each cycle.
+  assert.ok(switches < 20, `${switches}`)
+})
+
+test('g2 a loss aborts its signal right after another lease has ended', async () => {
+  const client = await connect('memory:')
+  const released = client.lock('a').acquireSync()
+  const expiring = client.lock('b', { ttl: 200, renew: false }).acquireSync()
+  const loss = lost(expiring)
+  const { signal } = released
+  released.releaseSync()
+  await loss
+  assert.ok(!signal.aborted)
+  await client.close()
+})
+
 test('g2 a loss shows although the event loop was blocked', { skip: SLOW }, async () => {
   const client = await connect('memory:')
   const lease = await client.lock('a', { ttl: 200, renew: false }).acquire()

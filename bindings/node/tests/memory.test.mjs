@@ -28,6 +28,11 @@ async function resident() {
 const CYCLE = {
   'acquire and release': async (lock) => (await lock.acquire()).release(),
   'the blocking form': async (lock) => lock.acquireSync().releaseSync(),
+  'the blocking form, with a signal': async (lock) => {
+    const lease = lock.acquireSync()
+    assert.ok(!lease.signal.aborted)
+    lease.releaseSync()
+  },
   'using, with a signal each way': (lock) =>
     lock.using(({ signal }) => assert.ok(!signal.aborted), {
       signal: new AbortController().signal,

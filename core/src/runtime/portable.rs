@@ -66,4 +66,6 @@ impl EventLoop {
     pub fn turn(self: &Arc<Self>) {}
 
     pub fn start_call(self: &Arc<Self>, _: impl Future<Output = ()> + Send + 'static) {}
+
+    pub fn start_watch(self: &Arc<Self>, _: impl Future<Output = ()> + Send + 'static) {}
 }

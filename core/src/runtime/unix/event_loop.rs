@@ -134,19 +134,7 @@ impl EventLoop {
     /// Starts `work` on the event loop's thread, so that its first request is sent without a thread
     /// switch.
     pub fn start_call(self: &Arc<Self>, work: impl Future<Output = ()> + Send + 'static) {
-        if !self.is_in_original_process() {
-            drop(Engine::current().map(|engine| engine.poll_then_spawn(work)));
-            return;
-        }
-        let call = Arc::new(EventLoopCall {
-            work: Mutex::new(Some(Box::pin(work))),
-            is_woken: AtomicBool::new(false),
-            engine: self.engine,
-        });
-        self.run_then_poll_woken_calls(|| call.poll_once());
-        if call.is_done() {
-            return;
-        }
+        let Some(call) = self.poll_first(work).filter(|call| !call.is_done()) else { return };
         let mut calls = self.calls();
         calls.current.push(call.clone());
         if !std::mem::replace(&mut calls.is_supervised, true) {
@@ -157,6 +145,32 @@ impl EventLoop {
         if call.is_woken.load(Ordering::SeqCst) {
             call.move_to_engine();
         }
+    }
+
+    /// Starts `work` that sends no request, such as a wait for the end of a lease.
+    ///
+    /// The engine only takes it over when another thread wakes it, because it needs no reply that a
+    /// busy event loop could delay. Until then, its waker owns it.
+    pub fn start_watch(self: &Arc<Self>, work: impl Future<Output = ()> + Send + 'static) {
+        self.poll_first(work);
+    }
+
+    /// Polls `work` on this thread. Returns `None` in a forked child, whose engine gets the work.
+    fn poll_first(
+        self: &Arc<Self>,
+        work: impl Future<Output = ()> + Send + 'static,
+    ) -> Option<Arc<EventLoopCall>> {
+        if !self.is_in_original_process() {
+            drop(Engine::current().map(|engine| engine.poll_then_spawn(work)));
+            return None;
+        }
+        let call = Arc::new(EventLoopCall {
+            work: Mutex::new(Some(Box::pin(work))),
+            is_woken: AtomicBool::new(false),
+            engine: self.engine,
+        });
+        self.run_then_poll_woken_calls(|| call.poll_once());
+        Some(call)
     }
 
     /// Runs `first`, then polls every call that it woke on this thread, directly or indirectly.
