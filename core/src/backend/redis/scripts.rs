@@ -19,10 +19,22 @@ macro_rules! script {
     };
 }
 
-pub(crate) static ACQUIRE: ForkSafeLazy<Script> =
-    script!("lua/acquire_fast.lua", "lua/common.lua", "lua/queue.lua", "lua/acquire.lua");
-pub(crate) static RELEASE: ForkSafeLazy<Script> =
-    script!("lua/release_fast.lua", "lua/common.lua", "lua/queue.lua", "lua/release.lua");
+pub(crate) static ACQUIRE: ForkSafeLazy<Script> = script!(
+    "lua/acquire_fast.lua",
+    "lua/acquire_claim.lua",
+    "lua/acquire_busy.lua",
+    "lua/acquire_shared.lua",
+    "lua/common.lua",
+    "lua/queue.lua",
+    "lua/acquire.lua"
+);
+pub(crate) static RELEASE: ForkSafeLazy<Script> = script!(
+    "lua/release_fast.lua",
+    "lua/release_shared.lua",
+    "lua/common.lua",
+    "lua/queue.lua",
+    "lua/release.lua"
+);
 pub(crate) static RENEW: ForkSafeLazy<Script> = script!("lua/renew.lua");
 pub(crate) static RESTORE: ForkSafeLazy<Script> =
     script!("lua/common.lua", "lua/queue.lua", "lua/info.lua", "lua/restore.lua");

@@ -125,6 +125,9 @@ impl Redis {
             return error("OOM command not allowed when used memory > 'maxmemory'.");
         }
         self.write_count += 1;
+        if let ["DEL", ref keys @ ..] = *words {
+            return count(keys.iter().filter_map(|key| self.data.remove(*key)).count());
+        }
         let mut entry = self.data.remove(words[1]).map(Arc::unwrap_or_clone);
         let reply = write(&mut entry, &words, self.now / 1000);
         if let Some(entry) = entry.filter(|e| !e.text.is_empty() || !e.members.is_empty()) {
@@ -208,7 +211,7 @@ fn write(slot: &mut Option<Entry>, words: &[&str], now_ms: i64) -> Frame {
             entry.expiry = Some(now_ms + integer(ttl));
             count(exists.into())
         }
-        ["DEL", _] | ["PEXPIRE", _, _] => {
+        ["PEXPIRE", _, _] => {
             *slot = None;
             count(exists.into())
         }

@@ -1,5 +1,5 @@
--- Makes one attempt for a waiter, if acquire_fast.lua didn't grant the lock. Each case has a
--- function, and the end of the file chooses among them.
+-- Makes one attempt for a waiter, if no fast path has replied. Each case has a function, and the
+-- end of the file chooses among them. `holder` is the lock's value, from acquire_claim.lua.
 -- ARGV: 1 owner value, 2 channel prefix, 3 ttl ms, 4 mode: enqueue | poll | try,
 --   5 highest token that this client has seen, 16 digits, 6 limit, if it isn't 1
 -- Returns the token as text if this call granted the lock. Otherwise, it returns
@@ -10,23 +10,13 @@
 -- Redis calls: free 5, queued 9, poll 8, claim 5.
 local caller, ttl, mode, limit = ARGV[1], tonumber(ARGV[3]), ARGV[4], tonumber(ARGV[6]) or 1
 local attempt = {owner = caller, ttl = ttl, highest_seen = tonumber(ARGV[5])}
-local holder = redis.call('GET', LOCK)
 local min_limit = parse_min_limit(holder)
 local is_foreign = holder and holder ~= caller and not min_limit and not parse_owner(holder)
 
--- Claims the caller's reservation, or answers a retry whose first reply was lost. The request may
--- have been delayed past a renewal, so it must not shorten the expiry.
-local function claim_exclusive_lease()
-  read_record()
-  local left = math.max(ttl, redis.call('PTTL', LOCK))
-  redis.call('PEXPIRE', LOCK, left)
-  if not record.token then
-    record.token, record.flag, record.lost_token = now(), 'H', now() - 1
-    write_record(left)
-  elseif record.flag == 'W' then
-    -- The flag follows 16 digits and a space.
-    redis.call('SETRANGE', RECORD, '17', 'H')
-  end
+-- Gives the caller's exclusive lease a new token, because acquire_claim.lua found no token record.
+local function rebuild_record()
+  record.token, record.flag, record.lost_token = now(), 'H', now() - 1
+  write_record(redis.call('PTTL', LOCK))
   return {'granted', record.token}
 end
 
@@ -42,7 +32,7 @@ local function extend_reservations(client, window)
   end
 end
 
--- Does the same as claim_exclusive_lease, for the caller's live shared lease with this score.
+-- Does the same as acquire_claim.lua, for the caller's live shared lease with this score.
 local function claim_shared_lease(score)
   read_record()
   redis.call('PEXPIRE', LEASES, RECORD_TTL + ttl)
@@ -141,7 +131,7 @@ end
 -- The caller may have the lock already.
 local own_score = min_limit and limit > 1 and redis.call('ZSCORE', LEASES, caller)
 if holder == caller then
-  return claim_exclusive_lease()
+  return rebuild_record()
 elseif own_score and is_live(own_score) then
   return claim_shared_lease(own_score)
 elseif is_foreign and is_newer_layout(holder) then

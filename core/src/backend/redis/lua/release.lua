@@ -1,5 +1,5 @@
--- Releases a lease, withdraws a waiter, or cleans up after a lost lease, if release_fast.lua didn't
--- handle the call. Each case has a function, and the end of the file chooses among them.
+-- Releases a lease, withdraws a waiter, or cleans up after a lost lease, if no fast path has
+-- replied. Each case has a function, and the end of the file chooses among them.
 -- `holder` is the lock's value, which release_fast.lua has read.
 -- ARGV: 1 owner value, 2 channel prefix, 3 token (0 = none known), 4 '1' to leave a tombstone,
 --   5 cooldown in ms, if any

@@ -28,6 +28,7 @@ mod claims;
 mod cluster;
 mod connection;
 mod errors;
+mod fast_paths;
 mod handover;
 mod handshake;
 mod keys;
