@@ -5,7 +5,6 @@ usage: tables.py SECTION ROUNDS
 A way is a list of words, such as "redis-py mutex", from which a worker builds its lock.
 """
 
-import os
 import random
 import sys
 import time
@@ -340,9 +339,9 @@ def replicas(rig: Rig, rounds: int) -> Rows:
         return contend(workers[key[1]][:processes], "fencelock", callers, work)
 
     runs = in_rounds(list(product(loads, workers)), rounds, run)
-    yield ["Throughput", *(f"`replicas={value}`" for value in workers)]
+    yield ["Load", "Throughput with `replicas=auto`, with `replicas=0` as 1"]
     for load in loads:
-        yield [load, *(cells(runs[load, value], runs[load, "0"])[0] for value in workers)]
+        yield [load, f"{rate(runs[load, 'auto']) / rate(runs[load, '0']):.2f}"]
 
 
 def sentinel(rig: Rig, rounds: int) -> Rows:
@@ -381,6 +380,6 @@ with Rig() as rig:
     lines = [f"| {' | '.join(row)} |" for row in rows]
     if len(rows) > 1:
         lines.insert(1, "|---|" + "--:|" * (len(rows[0]) - 1))
-    if "FENCELOCK_TEST_DISK" in os.environ:
+    if sys.argv[1] == "hot-redis":  # the first table over the link describes it for all
         lines += ["", rig.describe()]
     print("\n".join(lines))

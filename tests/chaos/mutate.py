@@ -172,19 +172,15 @@ def first_failing_seed(seeds: int, first: int = 0) -> SeedFailure | None:
     return None
 
 
-def publish(failures: dict[str, SeedFailure]) -> None:
-    """Prints the table of planted bugs and writes it to tests/README.md, if it is complete."""
+def print_table(failures: dict[str, SeedFailure]) -> None:
+    """Prints the first seed and the check that found each planted bug, after a complete run."""
     names = [name for name, *_ in simulated.MUTANTS]
     if not all(name in failures for name in names):
         return
-    rows = ["| Planted bug | First failing seed | Failed check |", "|---|--:|---|"]
+    print("| Planted bug | First failing seed | Failed check |\n|---|--:|---|")
     for name in names:
         seed, message = failures[name]
-        rows.append(f"| {name.removeprefix(SIMULATED)} | {seed} | {message.split(':')[0]} |")
-    table = "\n".join(rows)
-    print(table)
-    script = ROOT / "tests" / "scripts" / "publish.py"
-    subprocess.run([sys.executable, script, "planted bugs"], input=table, text=True, check=True)
+        print(f"| {name.removeprefix(SIMULATED)} | {seed} | {message.split(':')[0]} |")
 
 
 def check_applies(mutants: list[Mutant]) -> list[str]:
@@ -232,7 +228,7 @@ def check_caught(mutants: list[Mutant], quick_seeds: set[int]) -> list[str]:
     for name, (seed, _) in failures.items():
         if name.startswith(SIMULATED) and seed not in quick_seeds:
             problems.append(f"{name}: add the seed {seed} to QUICK_SEEDS in {SEEDS_FILE}")
-    publish(failures)
+    print_table(failures)
     return problems
 
 
