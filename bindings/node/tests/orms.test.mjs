@@ -17,14 +17,25 @@ const UNFENCED = { code: 'UNFENCED' }
 const FORGOTTEN = 'Queries that forget `tx`'
 
 const PAGE = readFileSync(join(ROOT, 'core/docs/frameworks.md'), 'utf8')
-const BLOCKS = PAGE.split('\n### ').flatMap((section) =>
-  [...section.matchAll(/```js\n(.*?)```/gs)].map(([, code]) => [section.split('\n')[0], code]),
-)
+const BLOCKS = [...PAGE.matchAll(/```js\n(.*?)```/gs)].map(([, code]) => code)
+const ROWS = PAGE.split('\n### Adapters\n')[1].match(/^\| .*=>.*/gm)
+const RECIPES = new Map([['Prisma', BLOCKS[0]], ...ROWS.map(recipeOfRow), [FORGOTTEN, BLOCKS[1]]])
 
-/** Runs the block under a heading with the given variables. Returns its `shop`, if it has one. */
-function runBlock(heading, names, dialect) {
-  const code = new Map(BLOCKS)
-    .get(heading)
+/** Returns a row's library, and the page's example with that row's adapter and the library's sale. */
+function recipeOfRow(row) {
+  const [, library, dialect, begin, execute] = row.replaceAll('`', '').split(/ ?\| ?/)
+  const [name, source] = library.split(', with sql from ')
+  const lines = [
+    source ? `import { sql } from '${source}'` : '',
+    `const shop = { dialect: ${dialect}, begin: ${begin}, execute: ${execute} }`,
+    'await lock.transaction(shop, sale)',
+  ]
+  return [name, lines.join('\n')]
+}
+
+/** Runs a recipe with the given variables. Returns its `shop`, if it has one. */
+function runRecipe(recipe, names, dialect) {
+  const code = RECIPES.get(recipe)
     .replace("'postgresql'", `'${dialect}'`)
     .replace(/^import (\w+) from/gm, 'import { default: $1 } from')
     .replace(/^import (.*) from (.*)/gm, 'const $1 = await load($2)')
@@ -82,7 +93,8 @@ async function openShop(t, recipe, server) {
   })
   // Each library must pass this name on unchanged.
   const lock = client.lock(`product/'?$1:x\\é"%`)
-  const target = await runBlock(recipe, { ...library.names, lock }, server.toLowerCase())
+  const sale = libraries.SALES[recipe]?.(library.names)
+  const target = await runRecipe(recipe, { ...library.names, lock, sale }, server.toLowerCase())
   assert.equal((await database.product()).stock, 0)
   await database.restock()
   const hooked = (hook) => ({
@@ -138,9 +150,9 @@ const MISTAKES = {
   },
 }
 
-test('each block of the page has its test', { skip: SLOW }, () => {
-  const headings = BLOCKS.map(([heading]) => heading)
-  assert.deepEqual(headings, [...Object.keys(LIBRARIES), FORGOTTEN])
+test('each block and adapter of the page has its test', { skip: SLOW }, () => {
+  assert.equal(BLOCKS.length, 2)
+  assert.deepEqual([...RECIPES.keys()], [...Object.keys(LIBRARIES), FORGOTTEN])
 })
 
 function serversOf(recipe) {
@@ -266,7 +278,7 @@ test('a pool of the package mariadb is rejected with the cure', { skip: SLOW }, 
 test('Sequelize and Mongoose can put a query without tx into the transaction', {
   skip: SLOW,
 }, async (t) => {
-  await runBlock(FORGOTTEN, libraries)
+  await runRecipe(FORGOTTEN, libraries)
   for (const [recipe, server] of [
     ['Sequelize', 'PostgreSQL'],
     ['Mongoose', 'MongoDB'],

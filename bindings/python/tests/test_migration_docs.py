@@ -130,13 +130,12 @@ def product_locked():
 
 
 @pytest.mark.parametrize("old", [REDIS_PY, SET_NX])
-@pytest.mark.parametrize("page", ["redis-py.md", "set-nx.md"])
-def test_g1_old_and_new_share_a_redis_key(tmp_path: Path, old: str, page: str) -> None:
+def test_g1_old_and_new_share_a_redis_key(tmp_path: Path, old: str) -> None:
     own = {
         "redis://127.0.0.1/0": server_url("redis").rstrip("/") + "/0",
         "product/123": f"product/{uuid.uuid4()}",
     }
-    new = redis_lock(page) + NEW
+    new = redis_lock("redis-py.md") + NEW
     assert_none_is_lost([replaced(old, own), replaced(new, own)], tmp_path)
 
 
@@ -153,7 +152,7 @@ def test_g1_inspect_shows_the_old_holder_as_foreign(name: str) -> None:
             assert not old.acquire(blocking=False)
 
 
-@pytest.mark.parametrize("page", ["redis-py.md", "set-nx.md", "mongodb-counter.md"])
+@pytest.mark.parametrize("page", ["redis-py.md", "mongodb-counter.md"])
 def test_a_missed_release_ends_as_with_the_old_expiry(name: str, page: str) -> None:
     own = {
         "redis://127.0.0.1/0": server_url("redis").rstrip("/") + "/0",
@@ -185,7 +184,7 @@ old = redis.Redis.from_url("redis://127.0.0.1/0").lock("lock:product/123/old", t
 @pytest.mark.parametrize("takes_both", [False, True], ids=["one", "both"])
 def test_g7_an_exit_at_term_leaves_no_lock(name: str, takes_both: bool, is_waiting: bool) -> None:
     url = server_url("redis")
-    both = RELEASE_1 + redis_lock("set-nx.md") + both_locks()
+    both = RELEASE_1 + redis_lock("redis-py.md") + both_locks()
     own = {"redis://127.0.0.1/0": url.rstrip("/") + "/0", "product/123": name}
     source = replaced(both if takes_both else redis_lock("redis-py.md") + NEW, own) + UNTIL_TERM
     name = f"lock:{name}"

@@ -52,21 +52,17 @@ CLAIMS = [
             ("migrate/README.md", "Finish under the lock", "test_late_commit.py"),
             ("migrate/README.md", "Replace the expiry", "test_expiry.py"),
             ("migrate/redis-py.md", "Django", "test_sales.py"),
-            *(
-                (f"migrate/{page}.md", heading, "test_sales.py")
-                for page in ("redis-py", "set-nx")
-                for heading in ("Before", "After")
-            ),
+            ("migrate/redis-py.md", "Before", "test_sales.py"),
+            ("migrate/redis-py.md", "After", "test_sales.py"),
             ("operate.md", "Several Python workers", "test_metrics.py"),
         ]
     ),
     *(
-        Claim("core/docs/frameworks.md", ["python"], f"tests/e2e/docs/{test}", word, heading + step)
+        Claim("core/docs/frameworks.md", ["python"], f"tests/e2e/docs/{test}", word, heading)
         for heading, test, word in [
             ("FastAPI", "test_uvicorn.py", "recipes.fastapi(fenced)"),
             ("Django", "test_recipes.py", "recipes.django(fenced)"),
         ]
-        for step in ("", " with the fence")
     ),
     Claim(
         "core/docs/jobs.md",

@@ -15,14 +15,25 @@ def replaced(code: str, old: str, new: str) -> str:
     return code.replace(old, new)
 
 
+def offered(start: str) -> str:
+    """Returns the line of code that the page's prose offers, and that begins so."""
+    (line,) = re.findall(rf"`({re.escape(start)}[^`]*)`", pages.prose(PAGE))
+    return str(line)
+
+
 def fastapi(fenced: bool) -> str:
     code = pages.code(PAGE, "python", "FastAPI")
-    (endpoint,) = re.findall(r"(?s)@app\.post.*?\n\n\n", code)
-    with_fence = pages.code(PAGE, "python", "FastAPI with the fence")
-    return code.replace(endpoint, with_fence) if fenced else code
+    if not fenced:
+        return code
+    code = replaced(code, "async with lock, session.begin():", offered("async with lock.trans"))
+    # The page says that the block reloads the session's objects, so the endpoint relies on that.
+    code = replaced(code, ", populate_existing=True", "")
+    return replaced(replaced(code, "    user_id = user.id\n", ""), "=user_id", "=user.id")
 
 
 def django(fenced: bool) -> str:
-    """The second step defines `sell` again, which replaces the first."""
-    with_fence = pages.code(PAGE, "python", "Django with the fence")
-    return pages.code(PAGE, "python", "Django") + with_fence * fenced
+    code = pages.code(PAGE, "python", "Django")
+    if not fenced:
+        return code
+    code = replaced(code, "with lock, transaction.atomic(durable=True):", offered("with atomic("))
+    return f"{offered('from fencelock.django')}\n{code}"

@@ -30,7 +30,7 @@ from services import Service, wait_until
 
 pytestmark = pytest.mark.slow
 
-SET_NX = "core/docs/migrate/set-nx.md"
+SET_NX = "Your own `SET NX`"
 STOCK = 100_000
 TABLES = f"""
 CREATE TABLE users AS SELECT 1 AS id, 0 AS visits;
@@ -143,6 +143,23 @@ def keep_buying(_):
 with concurrent.futures.ThreadPoolExecutor(2) as pool:
     list(pool.map(keep_buying, range(2)))
 """
+OLD_SET_NX = """
+import redis, uuid
+
+server = redis.Redis.from_url("redis://127.0.0.1/0")
+RELEASE = "if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end"
+
+def buy(product_id):
+    key, owner = f"lock:product/{product_id}", uuid.uuid4().hex
+    if not server.set(key, owner, nx=True, ex=60):
+        return False
+    try:
+        with engine.begin() as connection:
+            sell_one_unit(connection, product_id)
+    finally:
+        server.eval(RELEASE, 1, key, owner)
+    return True
+"""
 OLD_VIEW = """
 from django.core.cache import cache
 from django.db import transaction
@@ -164,6 +181,16 @@ buy = lambda pk: Client().post(f"/{pk}").status_code
 """
 
 
+def before_and_after(old_lock: str) -> tuple[str, str]:
+    """Returns the old and the new sale, for redis-py's lock or for the page's section on SET NX."""
+    before, after = (pages.code(REDIS_PY, "python", each) for each in ("Before", "After"))
+    if old_lock == SET_NX:
+        section = pages.text(REDIS_PY).split(f"## {SET_NX}")[1].split("\n## ")[0]
+        (timeout,) = re.findall(r"`(timeout=.*?)`", section)
+        before, after = OLD_SET_NX, replaced(after, "timeout=5", timeout)
+    return SQLALCHEMY + before, SQLALCHEMY + after
+
+
 def lost_in_rollout(service: Service, shop: Shop, old: str, new: str) -> int:
     """Returns the lost updates of an old and a new instance, which sell until both have sold 20."""
     with own_server("redis") as (url, _):
@@ -178,12 +205,12 @@ def lost_in_rollout(service: Service, shop: Shop, old: str, new: str) -> int:
     return len(service.reports()) - shop.sold()
 
 
-@pytest.mark.parametrize("page", [REDIS_PY, SET_NX])
+@pytest.mark.parametrize("old_lock", [REDIS_PY, SET_NX])
 @pytest.mark.parametrize("removed", ["", ' prefix="",'], ids=["as printed", "without the prefix"])
 def test_g1_only_the_old_key_keeps_a_rollout_from_losing_updates(
-    service: Service, shop: Shop, page: str, removed: str
+    service: Service, shop: Shop, old_lock: str, removed: str
 ) -> None:
-    before, after = (SQLALCHEMY + pages.code(page, "python", each) for each in ("Before", "After"))
+    before, after = before_and_after(old_lock)
     lost = lost_in_rollout(service, shop, before, replaced(after, removed, ""))
     assert bool(lost) == bool(removed)
 
@@ -301,7 +328,7 @@ def test_g1_the_django_recipe_survives_double_clicks_under_atomic_requests(
 
 
 def test_g1_a_class_based_view_survives_double_clicks(service: Service, shop: Shop) -> None:
-    (decorator,) = re.findall(r"`(@method_decorator.*?)`", pages.text(REDIS_PY))
+    (decorator,) = re.findall(r"`(@method_decorator.*?)`", pages.text(recipes.PAGE))
     view = f"""
 from django.utils.decorators import method_decorator
 from django.views import View
@@ -351,7 +378,7 @@ class Example:
             self.code = DJANGO + pages.code(REDIS_PY, "python", name) + AS_FUNCTION
             self.key = "shop:1:product/1"
         else:
-            self.code = SQLALCHEMY + pages.code(name, "python", "After")
+            _, self.code = before_and_after(name)
             self.key = "lock:product/1"
 
     def buy(self) -> None:

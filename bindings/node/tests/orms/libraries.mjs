@@ -1,4 +1,4 @@
-// Opens each library of frameworks.md, by the heading of its recipe. An entry returns:
+// Opens each library of frameworks.md, by its name on that page. An entry returns:
 //
 // - `names`, the variables that the recipe uses
 // - `read`, `sell`, `commit` and `fail`, as scenarios.mjs describes them
@@ -26,6 +26,7 @@ import pg from 'pg'
 import { DataTypes, Sequelize } from 'sequelize'
 import { DataSource, EntitySchema } from 'typeorm'
 
+export { SALES } from './sales.mjs'
 export { createClient, MongoClient, mariadb, mongoose, Sequelize }
 
 /** Imports a package of this folder. */
