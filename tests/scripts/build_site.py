@@ -85,12 +85,11 @@ def main() -> None:
         file.write_text(convert(page, pages), "utf-8")
     for picture in INDEX.parent.glob("*.svg"):
         shutil.copy(picture, SOURCE / picture.relative_to(ROOT))
-    # mdBook wants titles of the first level, each page once, and nothing behind a link.
+    # mdBook wants titles of the first level, each page once, and no prose, even behind a link.
     lines = index.partition("\n## ")[2].splitlines()
-    parts = "\n".join(
-        line for line in lines if ITEM.match(line) or not line.lstrip().startswith("-")
-    )
-    parts = re.sub(r"^## ", "# ", ITEM.sub(r"\1", parts), flags=re.M)
+    entries = [line for line in lines[1:] if ITEM.match(line) or line.startswith("## ")]
+    parts = "\n".join([lines[0], "", *entries])
+    parts = re.sub(r"^## (.*)", r"\n# \1\n", ITEM.sub(r"\1", parts), flags=re.M)
     parts = re.sub(r"^( *- \[.*?\]\()(.*?)\)$", r"\1core/docs/\2)", parts, flags=re.M)
     start = "# Summary\n\n[fencelock](README.md)\n\n[All pages](core/docs/README.md)\n\n# "
     (SOURCE / "SUMMARY.md").write_text(start + parts, "utf-8")

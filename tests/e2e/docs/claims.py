@@ -57,7 +57,8 @@ CLAIMS = [
                 for page in ("redis-py", "set-nx")
                 for heading in ("Before", "After")
             ),
-            ("operate.md", "Several Python workers", "test_metrics.py"),
+            ("monitoring.md", "Several Python workers", "test_metrics.py"),
+            ("backends/redis.md", "Sentinel", "test_manual.py"),
         ]
     ),
     *(
