@@ -54,7 +54,8 @@ CLAIMS = [
             ("migrate/redis-py.md", "Django", "test_sales.py"),
             ("migrate/redis-py.md", "Before", "test_sales.py"),
             ("migrate/redis-py.md", "After", "test_sales.py"),
-            ("operate.md", "Several Python workers", "test_metrics.py"),
+            ("monitoring.md", "Several Python workers", "test_metrics.py"),
+            ("backends/redis.md", "Sentinel", "test_manual.py"),
         ]
     ),
     *(
