@@ -13,11 +13,9 @@ import random
 import sys
 import threading
 import time
-import uuid
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
-from datetime import UTC, datetime, timedelta
+from contextlib import AbstractContextManager, nullcontext
 from functools import cache
 from time import monotonic as now
 from typing import Any
@@ -43,23 +41,6 @@ def peer_client() -> Any:
     return pymongo.MongoClient(url, w="majority").bench.locks
 
 
-@contextmanager
-def find_and_modify(name: str, poll: float) -> Iterator[None]:
-    from pymongo.errors import DuplicateKeyError
-
-    owner = uuid.uuid4().hex
-    while True:
-        date = datetime.now(UTC)
-        is_free = {"_id": name, "until": {"$lt": date}}
-        take = {"$set": {"owner": owner, "until": date + timedelta(seconds=TTL)}}
-        with suppress(DuplicateKeyError):
-            peer_client().find_one_and_update(is_free, take, upsert=True)
-            break
-        time.sleep(poll)
-    yield
-    peer_client().delete_one({"_id": name, "owner": owner})
-
-
 def new_lock(way: str, name: str) -> fencelock.Lock:
     return client.lock(name, fair=True) if "fair" in way else client.lock(name)
 
@@ -69,7 +50,11 @@ def any_lock(way: str, name: str) -> AbstractContextManager[object]:
     if "redis-py" in way:
         lock: AbstractContextManager[object] = peer_client().lock(name, timeout=TTL, sleep=poll)
         return lock
-    return find_and_modify(name, poll) if "findAndModify" in way else new_lock(way, name)
+    if "findAndModify" in way:
+        from find_and_modify import FindAndModify
+
+        return FindAndModify(peer_client(), name, TTL, poll)
+    return new_lock(way, name)
 
 
 def in_threads(callers: int, end: float, call: Callable[[], tuple[float, float]]) -> list[Call]:

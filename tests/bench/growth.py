@@ -10,11 +10,9 @@ import json
 import subprocess
 import sys
 import tempfile
-from contextlib import suppress
-from pathlib import Path
 from urllib.parse import urlsplit
 
-from rig import HERE, TARGET, Rig
+from rig import HERE, TARGET, Rig, family
 
 FACTOR = 10
 MAX_RATIO = 30
@@ -40,16 +38,6 @@ SERVERS = {
     "mongodb": ["single mongodb"],
     "zookeeper": ["single zookeeper"],
 }
-
-
-def family(pid: int) -> list[int]:
-    """Returns a process and all its descendants."""
-    children = []
-    for status in Path("/proc").glob("[0-9]*/status"):
-        with suppress(OSError):  # the process has ended
-            if f"\nPPid:\t{pid}\n" in status.read_text(errors="replace"):
-                children.append(int(status.parent.name))
-    return [pid, *(member for child in children for member in family(child))]
 
 
 def start(rig: Rig, backend: str) -> tuple[str, list[int]]:

@@ -1,4 +1,4 @@
-"""The processes and the links of `tables.py`."""
+"""The processes and the links of `tables.py` and `features.py`."""
 
 import json
 import os
@@ -20,7 +20,10 @@ import redis
 
 HERE = Path(__file__).resolve().parent
 TARGET = HERE.parents[1] / "target"
+NODE_PACKAGE = HERE.parents[1] / "bindings/node"
 HANG = 120
+# The packages and drivers of `build.sh`.
+BUILT = TARGET / "bench" / os.environ.get("PROFILE", "release")
 
 
 class Process(subprocess.Popen[bytes]):
@@ -32,7 +35,9 @@ class Process(subprocess.Popen[bytes]):
 
     def receive(self) -> Any:
         assert self.stdout and select.select([self.stdout], [], [], HANG)[0], f"{self} hangs"
-        return json.loads(self.stdout.readline() or sys.exit(f"{self} has failed"))
+        line = self.stdout.readline()
+        assert line, f"{self} has failed"
+        return json.loads(line)
 
     def ask(self, *request: object) -> Any:
         self.send(*request)
@@ -42,8 +47,9 @@ class Process(subprocess.Popen[bytes]):
 class Rig(ExitStack):
     """Starts processes, and kills them at the end of its block."""
 
-    def start(self, *command: object) -> Process:
-        process = Process(list(map(str, command)), stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+    def start(self, *command: object, **variables: str) -> Process:
+        pipe, environment = subprocess.PIPE, os.environ | variables
+        process = Process(list(map(str, command)), stdin=pipe, stdout=pipe, env=environment)
         self.callback(self.enter_context(process).kill)
         return process
 
@@ -60,21 +66,43 @@ class Rig(ExitStack):
             worker.receive()
         return workers
 
-    def driver(self, language: str, url: str, lock: str) -> Process:
-        """Starts a driver, which operates one lock. `driver.py` describes its commands."""
-        classes = f"{HERE}/java/target/classes:{HERE}/java/target/dependency/*"
+    def driver(
+        self,
+        language: str,
+        url: str,
+        library: str,
+        database: str = "",
+        jvm: str = "",
+        **variables: str,
+    ) -> Process:
+        """Starts a driver, which operates one library. `driver.py` describes its requests."""
+        classes = f"{BUILT}/java/classes:{BUILT}/java/dependency/*"
+        java = ["java", "--enable-native-access=ALL-UNNAMED", *jvm.split()]
         commands: dict[str, list[object]] = {
             "Python": [sys.executable, HERE / "driver.py"],
             "Node": ["node", HERE / "driver.mjs"],
-            "Java": ["java", "--enable-native-access=ALL-UNNAMED", "-cp", classes, "Driver"],
+            "Java": [*java, "-cp", classes, "Driver"],
+            "Rust": [BUILT / "rust-driver"],
+            "C": [BUILT / "c-driver"],
         }
-        return self.start(*commands[language], url, lock)
+        packages = {
+            "PYTHONPATH": str(BUILT / "python"),
+            "FENCELOCK_NODE_MODULE": os.path.relpath(BUILT / "fencelock.node", NODE_PACKAGE),
+            "FENCELOCK_BENCH_CLI": str(BUILT / "bin/fencelock"),
+        }
+        return self.start(*commands[language], url, library, database, **packages | variables)
+
+    def counting_link(self, server: str) -> tuple[str, Process]:
+        """Returns the URL of a server behind a new link, and the link, which counts round trips."""
+        url = urlsplit(direct_url(server))
+        link = self.start(TARGET / "bench/link", url.port)
+        return url._replace(
+            netloc=f"{url.netloc.partition(':')[0]}:{link.receive()}"
+        ).geturl(), link
 
     def link(self, server: str) -> str:
         """Returns the URL of a server behind a new link."""
-        url = urlsplit(direct_url(server))
-        port = self.start(TARGET / "bench/link", url.port).receive()
-        return url._replace(netloc=f"{url.netloc.partition(':')[0]}:{port}").geturl()
+        return self.counting_link(server)[0]
 
     def add_replica(self) -> None:
         """Gives Redis a replica behind a link of its own, and waits until the replica follows."""
@@ -125,6 +153,16 @@ class Rig(ExitStack):
             writes = timeit.repeat(lambda: os.pwrite(fd, bytes(8192), 0), number=1, repeat=200)
         ping, write = median(pings) * 1e3, median(writes) * 1e3
         return f"A `PING` over the link took {ping:.2f} ms, and a durable write {write:.2f} ms."
+
+
+def family(pid: int) -> list[int]:
+    """Returns a process and all its descendants."""
+    children = []
+    for status in Path("/proc").glob("[0-9]*/status"):
+        with suppress(OSError):  # the process has ended
+            if f"\nPPid:\t{pid}\n" in status.read_text(errors="replace"):
+                children.append(int(status.parent.name))
+    return [pid, *(member for child in children for member in family(child))]
 
 
 def direct_url(server: str) -> str:

@@ -2,19 +2,25 @@
 # Measures the speeds that the pages publish. Each table goes to target/bench, and into its page.
 #
 # usage: tests/bench/run.sh [--quick] [TABLE...]
+#        tests/bench/run.sh features [--quick] [INTERFACE...] [BACKEND...] [FEATURE...]
+#
+# The second form is `make bench-features`, and cases.py lists its words. It only changes the page after a complete run.
 #
 # --quick                     runs few rounds, and changes no page
-# BUILT=yes                   uses the builds that are installed, which must be optimised
+# BUILT=yes                   uses the wheel that is installed, which must be optimised, and the last builds of build.sh
+# PROFILE=dev                 tries the features with unoptimised builds, and changes no page
+# BEFORE=FOLDER               compares the features with an earlier build, whose unpacked wheel is in this folder
 # FENCELOCK_TEST_DISK=FOLDER  holds the servers' data, instead of /var/tmp
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 out=target/bench
-quick= rounds=3
+quick= rounds=3 features=
+if [[ ${1:-} == features ]]; then features=$1 && shift; fi
 if [[ ${1:-} == --quick ]]; then quick=$1 rounds=1 && shift; fi
 all="hot-redis hot-mongodb hot-zookeeper sale lone free crowd replicas sentinel languages"
 tables=${*:-$all}
 fail() { echo "$1" >&2 && exit 1; }
-for table in $tables; do [[ " $all " == *" $table "* ]] || fail "unknown table $table; expected one of $all"; done
+[[ $features ]] || for table in $tables; do [[ " $all " == *" $table "* ]] || fail "unknown table $table; expected one of $all"; done
 
 export PATH=$PWD/target/tools/bin:$PATH PYTHONDONTWRITEBYTECODE=1 FENCELOCK_TEST_TIER=all
 disk=${FENCELOCK_TEST_DISK:-/var/tmp}
@@ -23,17 +29,24 @@ disk=${FENCELOCK_TEST_DISK:-/var/tmp}
 unset FENCELOCK_TEST_{REDIS,MONGODB,ZOOKEEPER,POSTGRESQL}_URL FENCELOCK_TEST_DISK
 ulimit -n "$(ulimit -Hn)"
 
-# The tables use the optimised builds that users get. Only the last one needs more than the wheel.
 build() { [[ ${BUILT:-} ]] || "$@"; }
 mkdir -p $out
+cc -std=c11 -D_GNU_SOURCE -O2 -Wall -Wextra -Wpedantic -Werror tests/bench/link.c -o $out/link
+# A first start may print its downloads, which don't belong in a table.
+tests/scripts/tools.sh python redis mongodb zookeeper postgresql
+
+if [[ $features ]]; then
+	packages=$(python3 tests/bench/cases.py "$@")
+	build tests/bench/build.sh $packages
+	FENCELOCK_TEST_DISK=$disk exec .venv/bin/python tests/bench/report.py $quick "$@"
+fi
+
+# The tables use the optimised builds that users get. Only the last one needs more than the wheel.
+export PROFILE=release
 make testkit
 build make interop python
-cc -std=c11 -D_GNU_SOURCE -O2 -Wall -Wextra -Wpedantic -Werror tests/bench/link.c -o $out/link
 javac -proc:none -cp "$(<target/interop/classpath)" -d $out tests/bench/Callers.java
-if [[ $tables == *languages* ]]; then
-	build make node java
-	mvn -B -ntp -q -f tests/bench/java compile dependency:copy-dependencies
-fi
+if [[ $tables == *languages* ]]; then build tests/bench/build.sh node java; fi
 
 # Both take a section and its servers, because even an idle ensemble uses the processor.
 on_loopback() { target/debug/testkit run "$2" .venv/bin/python tests/bench/tables.py "$1" $rounds; }
@@ -49,8 +62,6 @@ measure() {
 	esac
 }
 
-# A first start may print its downloads, which don't belong in a table.
-tests/scripts/tools.sh redis mongodb zookeeper postgresql
 failed=
 for table in $tables; do
 	SECONDS=0

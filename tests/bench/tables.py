@@ -258,12 +258,18 @@ def comparison(title: str, own: Times, peer: str, other: Times) -> list[str]:
     return [title, PEER_LOCKS[peer], f"{ratio:.{digits}f}", medians]
 
 
+def start_driver(rig: Rig, url: str, language: str, lock: str) -> Process:
+    driver = rig.driver(language, url, lock)
+    driver.ask("prepare", "lock", f"bench/{language}-{lock}", 1)
+    return driver
+
+
 def cycles(url: str, pairs: list[tuple[str, str, str, str]], rounds: int) -> Rows:
     """Compares free locks. Rounds are short, so that all locks find the machine in one state."""
     keys = list(dict.fromkeys((language, lock) for _, language, *locks in pairs for lock in locks))
     times: dict[tuple[str, str], Times] = {key: [] for key in keys}
     with Rig() as rig:
-        drivers = {(language, lock): rig.driver(language, url, lock) for language, lock in keys}
+        drivers = {key: start_driver(rig, url, *key) for key in keys}
         for driver in drivers.values():
             driver.ask("cycles", 3000)  # a virtual machine only compiles code that runs often
         for _ in range(rounds):
@@ -277,9 +283,9 @@ def cycles(url: str, pairs: list[tuple[str, str, str, str]], rounds: int) -> Row
 def handovers(holder: Process, waiter: Process) -> list[int]:
     """Passes a lock back and forth, and returns the times from each release to the next grant."""
     times = []
-    holder.ask("acquire", 0)
+    holder.ask("acquire")
     for _ in range(4):
-        waiter.send("acquire", 0)
+        waiter.send("acquire")
         # redis-py polls every 100 ms, so a fixed delay would always end at the same point.
         released = holder.ask("release", random.randrange(20, 120))
         requested, acquired = waiter.receive()
@@ -297,7 +303,7 @@ def languages(rig: Rig, rounds: int) -> Rows:
     yield from cycles(url, ON_REDIS, 30 * rounds)
     yield from cycles(rig.link("Redis"), OVER_LINK, 10 * rounds)
     locks = ("fencelock", "redis-py")
-    pairs = [[rig.driver("Python", url, lock) for _ in range(2)] for lock in locks]
+    pairs = [[start_driver(rig, url, "Python", lock) for _ in range(2)] for lock in locks]
     # The first round warms up.
     _, *measured = ([handovers(*pair) for pair in pairs] for _ in range(1 + 5 * rounds))
     own, other = map(list, zip(*measured, strict=True))

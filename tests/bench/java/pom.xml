@@ -13,11 +13,45 @@
 
   <artifactId>bench-driver</artifactId>
 
+  <properties>
+    <!-- build.sh sets the profile of cargo. -->
+    <bench.profile>release</bench.profile>
+    <!-- The jars come from this clone, and not from the local repository, which other clones share. -->
+    <jars>${project.basedir}/../../../bindings/java</jars>
+    <kotlin.version>2.4.21</kotlin.version>
+    <kotlin.compiler.daemon>false</kotlin.compiler.daemon>
+  </properties>
+
   <dependencies>
     <dependency>
       <groupId>dev.fencelock</groupId>
       <artifactId>fencelock</artifactId>
-      <version>0.1.0</version>
+      <version>${project.version}</version>
+      <scope>system</scope>
+      <systemPath>${jars}/fencelock/target/fencelock-${project.version}.jar</systemPath>
+    </dependency>
+    <dependency>
+      <groupId>dev.fencelock</groupId>
+      <artifactId>fencelock-spring-boot-starter</artifactId>
+      <version>${project.version}</version>
+      <scope>system</scope>
+      <systemPath>${jars}/spring-boot-starter/target/fencelock-spring-boot-starter-${project.version}.jar</systemPath>
+    </dependency>
+    <dependency>
+      <groupId>org.springframework.boot</groupId>
+      <artifactId>spring-boot-starter-jdbc</artifactId>
+      <version>3.5.9</version>
+      <exclusions>
+        <exclusion>
+          <groupId>org.springframework.boot</groupId>
+          <artifactId>spring-boot-starter-logging</artifactId>
+        </exclusion>
+      </exclusions>
+    </dependency>
+    <dependency>
+      <groupId>org.postgresql</groupId>
+      <artifactId>postgresql</artifactId>
+      <version>${postgresql.version}</version>
     </dependency>
     <dependency>
       <groupId>org.redisson</groupId>
@@ -29,6 +63,11 @@
       <artifactId>curator-recipes</artifactId>
       <version>5.9.0</version>
     </dependency>
+    <dependency>
+      <groupId>net.javacrumbs.shedlock</groupId>
+      <artifactId>shedlock-provider-redis-jedis4</artifactId>
+      <version>5.12.0</version>
+    </dependency>
     <!-- Logging of the peers must not be measured. -->
     <dependency>
       <groupId>org.slf4j</groupId>
@@ -38,6 +77,7 @@
   </dependencies>
 
   <build>
+    <directory>${project.basedir}/../../../target/bench/${bench.profile}/java</directory>
     <plugins>
       <plugin>
         <groupId>org.apache.maven.plugins</groupId>
@@ -46,4 +86,57 @@
       </plugin>
     </plugins>
   </build>
+
+  <profiles>
+    <profile>
+      <id>kotlin</id>
+      <dependencies>
+        <dependency>
+          <groupId>dev.fencelock</groupId>
+          <artifactId>fencelock-kotlin</artifactId>
+          <version>${project.version}</version>
+          <scope>system</scope>
+          <systemPath>${jars}/kotlin/target/fencelock-kotlin-${project.version}.jar</systemPath>
+        </dependency>
+        <dependency>
+          <groupId>org.jetbrains.kotlin</groupId>
+          <artifactId>kotlin-stdlib</artifactId>
+          <version>${kotlin.version}</version>
+        </dependency>
+        <dependency>
+          <groupId>org.jetbrains.kotlinx</groupId>
+          <artifactId>kotlinx-coroutines-core</artifactId>
+          <version>1.11.0</version>
+        </dependency>
+        <dependency>
+          <groupId>net.java.dev.jna</groupId>
+          <artifactId>jna</artifactId>
+          <version>5.19.1</version>
+        </dependency>
+      </dependencies>
+      <build>
+        <plugins>
+          <plugin>
+            <groupId>org.jetbrains.kotlin</groupId>
+            <artifactId>kotlin-maven-plugin</artifactId>
+            <version>${kotlin.version}</version>
+            <executions>
+              <execution>
+                <phase>compile</phase>
+                <goals>
+                  <goal>compile</goal>
+                </goals>
+                <configuration>
+                  <jvmTarget>17</jvmTarget>
+                  <sourceDirs>
+                    <sourceDir>${project.basedir}/src/main/kotlin</sourceDir>
+                  </sourceDirs>
+                </configuration>
+              </execution>
+            </executions>
+          </plugin>
+        </plugins>
+      </build>
+    </profile>
+  </profiles>
 </project>

@@ -1,83 +1,86 @@
-import dev.fencelock.Fencelock;
-import dev.fencelock.LockOptions;
-import dev.fencelock.NamedLock;
 import java.io.BufferedReader;
 import java.io.InputStreamReader;
-import java.net.URI;
-import java.time.Duration;
+import java.util.List;
 import java.util.StringJoiner;
-import java.util.regex.Matcher;
-import java.util.regex.Pattern;
-import org.apache.curator.framework.CuratorFramework;
-import org.apache.curator.framework.CuratorFrameworkFactory;
-import org.apache.curator.framework.recipes.locks.InterProcessMutex;
-import org.apache.curator.retry.ExponentialBackoffRetry;
-import org.redisson.Redisson;
-import org.redisson.api.RLock;
-import org.redisson.config.Config;
+import java.util.stream.IntStream;
 
-/** Operates one lock in Java for the benchmark. {@code driver.py} describes the commands. */
+/** Operates one library on the JVM for the benchmark. {@code driver.py} describes the requests. */
 public final class Driver {
-    private static final Pattern COMMAND = Pattern.compile("\\[\"cycles\", (\\d+)]");
-    private static final int TTL_MS = 30_000;
+    public static final int TTL_MS = 30_000;
+    public static final int PERMITS = 5;
 
-    private interface Action {
+    /** One use of a feature. */
+    public interface Operation {
         void run() throws Exception;
+
+        /** Returns the duration of each run. */
+        default String cycles(int count) throws Exception {
+            StringJoiner times = new StringJoiner(",", "[", "]");
+            for (int i = 0; i < count; i++) {
+                long start = System.nanoTime();
+                run();
+                times.add(Long.toString(System.nanoTime() - start));
+            }
+            return times.toString();
+        }
     }
 
-    private record Lock(Action acquire, Action release) {}
+    /** A connected library, which is used as its manual shows, with the same ttl as the others. */
+    public interface Library {
+        Operation prepare(String feature, List<String> names) throws Exception;
+    }
 
     private Driver() {}
 
-    /** Takes a URL and the kind of lock. */
-    public static void main(String[] arguments) throws Exception {
-        Lock lock = connect(arguments[0], arguments[1]);
-        BufferedReader input = new BufferedReader(new InputStreamReader(System.in));
-        for (String line = input.readLine(); line != null; line = input.readLine()) {
-            Matcher command = COMMAND.matcher(line);
-            if (!command.matches()) {
-                throw new IllegalArgumentException(line);
-            }
-            System.out.println(cycles(lock, Integer.parseInt(command.group(1))));
+    /** Takes the backend's URL, the library, and the database's URL. */
+    public static void main(String[] arguments) {
+        try {
+            serve(connect(arguments[0], arguments[1], arguments[2]));
+        } catch (Throwable error) {
+            error.printStackTrace();
         }
+        // The threads of a peer would keep the process alive.
         System.exit(0);
     }
 
-    /** Creates each lock as its manual shows, with the same ttl. */
-    private static Lock connect(String url, String kind) {
-        switch (kind) {
-            case "fencelock" -> {
-                LockOptions options = LockOptions.defaults().ttl(Duration.ofMillis(TTL_MS));
-                NamedLock lock = Fencelock.connect(url).lock("bench/java", options);
-                return new Lock(lock::lock, lock::unlock);
+    private static Library connect(String url, String library, String database) throws Exception {
+        return switch (library) {
+            case "fencelock" -> new FencelockLibrary(url, database);
+            case "locked" -> new LockedLibrary(url, database);
+            // Only the profile `kotlin` compiles this class.
+            case "kotlin" ->
+                (Library) Class.forName("KotlinLibrary")
+                        .getConstructor(String.class)
+                        .newInstance(url);
+            case "redisson" -> Peers.redisson(url, false);
+            case "redisson-grouped" -> Peers.redisson(url, true);
+            case "curator" -> Peers.curator(url);
+            case "shedlock" -> ShedLockPeer.connect(url);
+            case "for-update" -> Peers.forUpdate(database);
+            default -> throw new IllegalArgumentException("unknown library " + library);
+        };
+    }
+
+    private static void serve(Library library) throws Exception {
+        BufferedReader input = new BufferedReader(new InputStreamReader(System.in));
+        Operation operation = null;
+        for (String line = input.readLine(); line != null; line = input.readLine()) {
+            String[] words = line.replaceAll("[\\[\\]\" ]", "").split(",");
+            if (words[0].equals("prepare")) {
+                List<String> names = IntStream.range(0, Integer.parseInt(words[3]))
+                        .mapToObj(index -> words[2] + "-" + index)
+                        .toList();
+                operation = library.prepare(words[1], names);
+                System.out.println("null");
+            } else {
+                System.out.println(operation.cycles(Integer.parseInt(words[1])));
             }
-            case "redisson" -> {
-                Config config = new Config();
-                config.setLockWatchdogTimeout(TTL_MS);
-                config.useSingleServer().setAddress(url.replaceAll("/$", ""));
-                RLock lock = Redisson.create(config).getLock("bench/redisson");
-                return new Lock(lock::lock, lock::unlock);
-            }
-            case "curator" -> {
-                String host = URI.create(url).getAuthority();
-                CuratorFramework client =
-                        CuratorFrameworkFactory.newClient(host, TTL_MS, 15_000, new ExponentialBackoffRetry(1000, 3));
-                client.start();
-                InterProcessMutex lock = new InterProcessMutex(client, "/bench/curator");
-                return new Lock(lock::acquire, lock::release);
-            }
-            default -> throw new IllegalArgumentException("unknown lock " + kind);
         }
     }
 
-    private static String cycles(Lock lock, int count) throws Exception {
-        StringJoiner times = new StringJoiner(",", "[", "]");
-        for (int i = 0; i < count; i++) {
-            long start = System.nanoTime();
-            lock.acquire().run();
-            lock.release().run();
-            times.add(Long.toString(System.nanoTime() - start));
+    static void check(boolean isExpected) {
+        if (!isExpected) {
+            throw new IllegalStateException("the operation had an unexpected result");
         }
-        return times.toString();
     }
 }
