@@ -106,7 +106,7 @@ def summarize(group: list[Cell], cells: list[Cell]) -> list[str]:
     time, used = median(it.time for it in group), median(it.client + it.server for it in group)
     ratios = sorted(filter(None, (ratio(cell, best_peer(cell, cells)) for cell in group)))
     ends = dict.fromkeys(map(number, ratios[:1] + ratios[-1:]))
-    return [f"{trips} / {number(time)} / {number(used)}", " to ".join(ends)]
+    return [f"{trips} / {number(time)} / {number(used)}", "\N{EN DASH}".join(ends)]
 
 
 def summary(cells: list[Cell]) -> str:
