@@ -2,14 +2,14 @@
 
 use std::future::pending;
 
-use futures_util::future::{join, join_all};
+use futures_util::future::{OptionFuture, join, join_all};
 
 use super::error::RequestError;
 use super::heartbeat::NONEXISTENT_NODE;
-use super::layout::{self, NodeData};
+use super::layout::{NodeData, node_name};
 use super::node::{NodeState, NodeTask};
-use super::sequence::sequence_number;
-use super::session::NodeStat;
+use super::sequence::{NextNumber, sequence_number};
+use super::session::{NodeStat, Operation};
 use crate::options::NodeLayout;
 use crate::runtime::clock::Instant;
 
@@ -26,37 +26,73 @@ enum NodeSearchResult {
     InOtherSession,
 }
 
+/// A new node's path and stat and, if known, the lock directory's children after the create.
+pub(super) type CreatedNode = (String, NodeStat, Option<Vec<String>>);
+
+/// The state of a waiter's node when its task starts.
+pub(super) enum Creation {
+    /// The node doesn't exist.
+    NotCreated,
+    /// A request may have created the node.
+    Unknown,
+    Created(CreatedNode),
+}
+
 impl NodeTask<'_> {
-    /// Creates the waiter's node. Returns its path, its stat and, if available, the lock
-    /// directory's children as listed after the create. Returns `None` if the waiter withdrew
-    /// before the request was sent.
+    /// Returns the waiter's node, and creates it if it is missing. Returns `None` if the waiter
+    /// withdrew before the request was sent, or is a follower without a node.
     pub(super) async fn create_node(
         &self,
-    ) -> Result<Option<(String, NodeStat, Option<Vec<String>>)>, RequestError> {
+        creation: Creation,
+    ) -> Result<Option<CreatedNode>, RequestError> {
+        let mut may_exist = match creation {
+            Creation::Created(created) => return Ok(Some(created)),
+            Creation::Unknown => true,
+            Creation::NotCreated => false,
+        };
         let session = self.session();
-        let name =
-            layout::node_name_prefix(self.layout.naming, self.node.owner(), self.node.limit());
+        let name = self.node.name_prefix(self.layout.naming);
         let prefix = format!("{}/{name}", self.directory);
         let data = self.node.data();
         let mut retries = 0;
         loop {
+            if std::mem::take(&mut may_exist) {
+                match self.find_created_node(&name).await? {
+                    NodeSearchResult::Found(path, stat) => return Ok(Some((path, stat, None))),
+                    NodeSearchResult::NotFound => {}
+                    NodeSearchResult::InOtherSession => {
+                        self.set_state(NodeState::Gone);
+                        return pending().await;
+                    }
+                }
+            }
+            if self.node.is_follower {
+                return Ok(None);
+            }
             self.wait_until_connected().await;
             if self.node.is_releasing() {
                 return Ok(None);
             }
             if !self.heartbeat.has_cached_delete_permission(self.directory) {
-                match self.check_delete_permission().await {
+                match self.check_directory().await {
                     Err(RequestError::ReplyLost) => {
                         self.wait_before_retry().await;
                         continue;
                     }
                     Err(RequestError::SessionEnded) => return pending().await,
+                    Err(RequestError::NoNode) => {
+                        self.create_directory(&mut retries).await?;
+                        continue;
+                    }
                     result => result?,
                 }
             }
+            let next = self.heartbeat.take_next_number(self.directory);
             let sent = Instant::now();
             let created = session.create(&prefix, &data);
-            let (created, listed) = join(created, session.list(self.directory)).await;
+            // The node's number probably makes a listing needless, which saves a round trip.
+            let listing = OptionFuture::from(next.is_none().then(|| session.list(self.directory)));
+            let (created, listed) = join(created, listing).await;
             match created {
                 Ok((path, stat)) => {
                     self.heartbeat.record_write(sent);
@@ -65,24 +101,19 @@ impl NodeTask<'_> {
                         self.heartbeat.abandon_session("its node belongs to another session");
                         return pending().await;
                     }
-                    return Ok(Some((path, stat, listed.ok())));
+                    let children = match next {
+                        Some(next) if next.proves_first(&path, stat.czxid) => {
+                            Some(vec![node_name(&path).to_owned()])
+                        }
+                        _ => listed.and_then(Result::ok),
+                    };
+                    return Ok(Some((path, stat, children)));
                 }
                 Err(RequestError::NoNode) => {
                     self.heartbeat.record_write(sent);
-                    retries += 1;
-                    if retries > MAX_CREATE_DIRECTORY_RETRIES {
-                        return Err(RequestError::NoNode);
-                    }
-                    self.create_directory().await?;
+                    self.create_directory(&mut retries).await?;
                 }
-                Err(RequestError::ReplyLost) => match self.find_created_node(&name).await? {
-                    NodeSearchResult::Found(path, stat) => return Ok(Some((path, stat, None))),
-                    NodeSearchResult::NotFound => {}
-                    NodeSearchResult::InOtherSession => {
-                        self.set_state(NodeState::Gone);
-                        return pending().await;
-                    }
-                },
+                Err(RequestError::ReplyLost) => may_exist = true,
                 Err(RequestError::SessionEnded) => return pending().await,
                 Err(error) => {
                     if error.was_processed_by_leader() {
@@ -94,32 +125,38 @@ impl NodeTask<'_> {
         }
     }
 
-    /// Checks that this client may delete nodes in the lock directory. Without this check, a client
-    /// could acquire a lock that it can't release.
-    async fn check_delete_permission(&self) -> Result<(), RequestError> {
+    /// Checks that the lock directory exists, and that this client may delete nodes in it. Without
+    /// this check, a client could acquire a lock that it can't release.
+    async fn check_directory(&self) -> Result<(), RequestError> {
         let missing_node = format!("{}/{NONEXISTENT_NODE}", self.directory);
+        let operations = [Operation::Check(self.directory), Operation::Delete(missing_node)];
         let sent = Instant::now();
-        let result = self.session().delete(&missing_node).await;
-        match result {
-            Ok(()) | Err(RequestError::NoNode) => {
+        match self.session().commit(&operations).await {
+            Ok(_) | Err((Some(1), RequestError::NoNode)) => {
                 self.heartbeat.record_write(sent);
-                self.heartbeat.cache_delete_permission(self.directory);
+                self.heartbeat.cache_directory(self.directory, None);
                 Ok(())
             }
-            Err(error) => Err(error),
+            Err((_, error)) => Err(error),
         }
     }
 
-    /// Creates the lock directory and its ancestors, topmost first, without waiting between
-    /// requests.
-    async fn create_directory(&self) -> Result<(), RequestError> {
-        let mut paths = self.layout.root.path_with_ancestors();
-        paths.push(self.directory.to_owned());
+    /// Creates the lock directory. If its parent is missing, also creates its ancestors, topmost
+    /// first, without waiting between requests.
+    async fn create_directory(&self, retries: &mut u32) -> Result<(), RequestError> {
+        *retries += 1;
+        if *retries > MAX_CREATE_DIRECTORY_RETRIES {
+            return Err(RequestError::NoNode);
+        }
         let sent = Instant::now();
         let session = self.session();
-        // Each call sends its request at once. `join_all` only waits for the replies.
-        let results: Vec<_> = paths.iter().map(|path| session.create_container(path)).collect();
-        let results = join_all(results).await;
+        let mut results = vec![session.create_container(self.directory).await];
+        if results == [Err(RequestError::NoNode)] {
+            let mut paths = self.layout.root.path_with_ancestors();
+            paths.push(self.directory.to_owned());
+            // Each call sends its request at once. `join_all` only waits for the replies.
+            results = join_all(paths.iter().map(|path| session.create_container(path))).await;
+        }
         if results.iter().any(|result| match result {
             Ok(()) => true,
             Err(error) => error.was_processed_by_leader(),
@@ -140,7 +177,7 @@ impl NodeTask<'_> {
             )) => Ok(()),
             Some(Err(error)) => Err(error),
             Some(Ok(())) | None => {
-                self.heartbeat.cache_delete_permission(self.directory);
+                self.heartbeat.cache_directory(self.directory, Some(NextNumber::FIRST));
                 Ok(())
             }
         }

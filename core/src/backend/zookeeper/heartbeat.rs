@@ -1,6 +1,6 @@
 //! Keeps one session alive, and tracks how long its leases are guaranteed to last.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use super::deadline::DeadlineTracker;
 use super::error::{Ensemble, RequestError};
 use super::lock_mutex;
 use super::node::{LockNode, RETRY_DELAY};
+use super::sequence::NextNumber;
 use super::session::{NodeStat, Session};
 use crate::backend::EventSink;
 use crate::error::Error;
@@ -37,8 +38,9 @@ pub(super) struct Heartbeat {
     beats: watch::Sender<HeartbeatCounts>,
     beat_requested: Notify,
     stop_token: CancellationToken,
-    /// The lock directories in which this client is known to have the DELETE permission.
-    deletable_directories: Mutex<HashSet<String>>,
+    /// The lock directories in which this client is known to have the DELETE permission. A
+    /// directory has a number if this session's latest node there was alone, and has been deleted.
+    deletable_directories: Mutex<HashMap<String, Option<NextNumber>>>,
     /// A reading of the ZooKeeper leader's clock in Unix milliseconds, and the local instant at
     /// which it was taken. Used only to display waiting times.
     leader_clock_sample: Mutex<Option<(i64, Instant)>>,
@@ -304,15 +306,25 @@ impl Heartbeat {
     }
 
     pub(super) fn has_cached_delete_permission(&self, directory: &str) -> bool {
-        lock_mutex(&self.deletable_directories).contains(directory)
+        lock_mutex(&self.deletable_directories).contains_key(directory)
     }
 
-    pub(super) fn cache_delete_permission(&self, directory: &str) {
+    /// Returns true if this session has a node in the directory, or its latest one wasn't alone.
+    pub(super) fn expects_contention(&self, directory: &str) -> bool {
+        lock_mutex(&self.deletable_directories).get(directory) == Some(&None)
+    }
+
+    pub(super) fn take_next_number(&self, directory: &str) -> Option<NextNumber> {
+        lock_mutex(&self.deletable_directories).get_mut(directory)?.take()
+    }
+
+    /// Records that this client may delete nodes in the directory, and its next number if known.
+    pub(super) fn cache_directory(&self, directory: &str, next: Option<NextNumber>) {
         let mut known = lock_mutex(&self.deletable_directories);
         if known.len() >= MAX_CACHED_DELETE_PERMISSIONS {
             known.clear();
         }
-        known.insert(directory.to_owned());
+        known.insert(directory.to_owned(), next);
     }
 
     /// Stores a new node's creation time as a reading of the ZooKeeper leader's clock. `sent` is

@@ -28,6 +28,11 @@ pub(super) fn node_name_prefix(layout: NodeLayout, owner: OwnerId, limit: u32) -
     }
 }
 
+/// Returns the last element of a node's path.
+pub(super) fn node_name(path: &str) -> &str {
+    path.rsplit('/').next().unwrap_or(path)
+}
+
 /// Parses a waiter's limit from its node name. Other libraries' nodes are treated as exclusive,
 /// except for their read locks.
 pub(super) fn parse_limit(node: &str) -> u32 {

@@ -16,9 +16,10 @@ use std::time::Duration;
 use futures_util::FutureExt;
 
 use self::address::{Address, Root};
+use self::create::Creation;
 use self::error::{Ensemble, RequestError};
 use self::node::{LockNode, NodeState, PathLayout};
-use self::pool::SessionPool;
+use self::pool::{SessionPool, SessionRef};
 use self::session::SessionConfig;
 use crate::backend::{Backend, EventSink, ReplyFuture};
 use crate::config::settings::Settings;
@@ -29,7 +30,8 @@ use crate::error::Result;
 use crate::name::Name;
 use crate::options::LockOptions;
 use crate::protocol::messages::{
-    AcquireMode, AcquireReply, LockRequest, Queued, ReleaseReply, RenewReply, Renewal,
+    AcquireMode, AcquireReply, FollowerGrants, LockRequest, Queued, ReleaseReply, RenewReply,
+    Renewal,
 };
 use crate::protocol::owner::OwnerId;
 use crate::protocol::timing::Validity;
@@ -41,6 +43,7 @@ mod create;
 mod deadline;
 mod error;
 mod escape;
+mod followers;
 mod guarantees;
 mod heartbeat;
 mod inspect;
@@ -66,6 +69,7 @@ pub(super) struct ZooKeeper {
 struct ZooKeeperInner {
     ensemble: Ensemble,
     layout: PathLayout,
+    chroot_len: usize,
     sessions: Arc<SessionPool>,
     events: Arc<dyn EventSink>,
     nodes: Mutex<HashMap<OwnerId, Arc<LockNode>>>,
@@ -101,6 +105,7 @@ impl ZooKeeper {
         let root = Root::new(&settings.root, &address.chroot)?;
         let passwords = target.passwords().with_file(settings.password_file.as_deref())?;
         let ensemble = Ensemble::new(&address.hosts, passwords.clone(), !settings.tls.is_empty());
+        let chroot_len = address.chroot.len();
         let config = SessionConfig::new(address, passwords, settings)?;
         let sessions = SessionPool::new(
             config,
@@ -112,6 +117,7 @@ impl ZooKeeper {
         let inner = ZooKeeperInner {
             ensemble,
             layout: PathLayout { root, naming: settings.node_layout.unwrap_or_default() },
+            chroot_len,
             sessions: Arc::new(sessions),
             events,
             nodes: Mutex::default(),
@@ -135,6 +141,21 @@ impl Backend for ZooKeeper {
             Ok(None) => Box::pin(std::future::ready(Ok(AcquireReply::Gone))),
             Err(error) => Box::pin(std::future::ready(Err(error))),
         }
+    }
+
+    fn max_followers(&self, waiter: &LockRequest, next: &[Name]) -> usize {
+        self.inner.max_followers(waiter, next)
+    }
+
+    fn acquire_with_followers(
+        &self,
+        waiter: &Arc<LockRequest>,
+        mode: AcquireMode,
+        followers: &[Arc<LockRequest>],
+    ) -> ReplyFuture<(AcquireReply, FollowerGrants)> {
+        let inner = self.inner.clone();
+        let nodes = inner.start_creating_together(waiter, mode, followers);
+        Box::pin(async move { inner.wait_for_grants(&nodes?).await })
     }
 
     fn release(
@@ -213,17 +234,25 @@ impl ZooKeeperInner {
             return Ok(None);
         }
         let directory = self.layout.root.directory(&waiter.name)?;
-        let node = Arc::new(LockNode::new(waiter.clone(), directory));
+        let node = Arc::new(LockNode::new(waiter.clone(), directory, false));
         nodes.insert(waiter.owner, node.clone());
-        self.sessions.runtime().spawn(self.clone().run_node_task(node.clone(), waiter.ttl, mode));
+        let session = Arc::new(self.sessions.get(waiter.ttl));
+        let task = self.clone().run_node_task(node.clone(), session, mode, Creation::NotCreated);
+        self.sessions.runtime().spawn(task);
         Ok(Some(node))
     }
 
-    async fn run_node_task(self: Arc<Self>, node: Arc<LockNode>, ttl: Duration, mode: AcquireMode) {
-        let session = self.sessions.get(ttl);
+    async fn run_node_task(
+        self: Arc<Self>,
+        node: Arc<LockNode>,
+        session: Arc<SessionRef>,
+        mode: AcquireMode,
+        creation: Creation,
+    ) {
         match session.heartbeat().await {
             Ok(heartbeat) => {
-                node::run_task(&node, &heartbeat, &self.layout, mode, &*self.events).await;
+                node::run_task(&node, &heartbeat, &self.layout, mode, creation, &*self.events)
+                    .await;
             }
             Err(error) => node.reject(error),
         }

@@ -13,10 +13,11 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::address::Root;
+use super::create::Creation;
 use super::error::RequestError;
 use super::heartbeat::Heartbeat;
-use super::layout::NodeData;
-use super::sequence::{QueuePosition, queue_position};
+use super::layout::{NodeData, node_name, node_name_prefix};
+use super::sequence::{NextNumber, QueuePosition, queue_position};
 use super::session::Session;
 use crate::backend::EventSink;
 use crate::options::NodeLayout;
@@ -57,7 +58,9 @@ pub(super) struct PathLayout {
 /// The ephemeral node of one waiter or holder. The caller and the node's task share this value.
 pub(super) struct LockNode {
     waiter: Arc<LockRequest>,
-    directory: String,
+    pub(super) directory: String,
+    /// True if only the transaction in `followers.rs` may create this node.
+    pub(super) is_follower: bool,
     state: watch::Sender<NodeState>,
     /// The result of the release, or `None` until it has finished.
     release_result: watch::Sender<Option<Result<ReleaseReply, RequestError>>>,
@@ -74,10 +77,11 @@ pub(super) struct LockNode {
 }
 
 impl LockNode {
-    pub(super) fn new(waiter: Arc<LockRequest>, directory: String) -> Self {
+    pub(super) fn new(waiter: Arc<LockRequest>, directory: String, is_follower: bool) -> Self {
         LockNode {
             waiter,
             directory,
+            is_follower,
             state: watch::Sender::new(NodeState::Creating),
             release_result: watch::Sender::new(None),
             releasing: CancellationToken::new(),
@@ -93,8 +97,9 @@ impl LockNode {
         self.waiter.owner
     }
 
-    pub(super) fn limit(&self) -> u32 {
-        self.waiter.limit
+    /// Returns the name of the node, without its sequence number.
+    pub(super) fn name_prefix(&self, naming: NodeLayout) -> String {
+        node_name_prefix(naming, self.owner(), self.waiter.limit)
     }
 
     /// Returns the content of the node.
@@ -203,13 +208,14 @@ pub(super) async fn run_task(
     heartbeat: &Arc<Heartbeat>,
     layout: &PathLayout,
     mode: AcquireMode,
+    creation: Creation,
     events: &dyn EventSink,
 ) {
     let _ = node.heartbeat.set(Arc::downgrade(heartbeat));
     let task = NodeTask { node, heartbeat, layout, mode, events, directory: &node.directory };
     tokio::select! {
         biased;
-        () = task.run() => {}
+        () = task.run(creation) => {}
         () = heartbeat.wait_until_stopped() => {
             // ZooKeeper deletes ephemeral nodes when their session ends, so no delete is needed.
             if node.is_granted() && !node.is_releasing() {
@@ -248,8 +254,8 @@ impl NodeTask<'_> {
         &self.heartbeat.session
     }
 
-    async fn run(&self) {
-        let (path, stat, children) = match self.create_node().await {
+    async fn run(&self, creation: Creation) {
+        let (path, stat, children) = match self.create_node(creation).await {
             Ok(Some(created)) => created,
             Ok(None) => {
                 self.set_state(NodeState::Gone);
@@ -267,6 +273,7 @@ impl NodeTask<'_> {
             let _ = self.node.czxid.set(stat.czxid);
         }
         self.heartbeat.register_node(self.node);
+        let was_alone = children.as_deref().is_some_and(|all| all == [node_name(&path)]);
         let outcome = tokio::select! {
             biased;
             () = self.node.releasing.cancelled() => None,
@@ -303,6 +310,8 @@ impl NodeTask<'_> {
         let release_result = self.delete_node(&path).await;
         if is_full {
             self.reset_sequence_counter().await;
+        } else if was_alone && release_result.is_ok() {
+            self.heartbeat.cache_directory(self.directory, NextNumber::after(&path, stat.czxid));
         }
         self.set_state(final_state.unwrap_or(NodeState::Gone));
         self.node.set_release_result(release_result);
@@ -326,7 +335,7 @@ impl NodeTask<'_> {
 
     /// Waits until the node at `path` holds the lock, or can no longer get it.
     async fn wait_for_grant(&self, path: &str, mut listed: Option<Vec<String>>) -> WaitOutcome {
-        let own_name = path.rsplit('/').next().unwrap_or(path);
+        let own_name = node_name(path);
         let mut watches: Vec<(String, Pin<Box<_>>)> = Vec::new();
         loop {
             let children = match listed.take() {

@@ -33,6 +33,42 @@ pub(super) fn sequence_number(name: &str) -> Option<u32> {
     if digits.bytes().all(|byte| byte.is_ascii_digit()) { digits.parse().ok() } else { None }
 }
 
+/// The sequence number of a directory's next node, as of a time when the directory was empty.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct NextNumber {
+    number: u32,
+    /// The id of the transaction that created the previous node.
+    previous_czxid: i64,
+}
+
+impl NextNumber {
+    /// The first number of a new directory.
+    pub(super) const FIRST: Self = NextNumber { number: 0, previous_czxid: 0 };
+
+    /// Returns the number that follows a deleted node, which was the only child of its directory.
+    pub(super) fn after(path: &str, czxid: i64) -> Option<Self> {
+        Some(NextNumber { number: sequence_number(path)?.checked_add(1)?, previous_czxid: czxid })
+    }
+
+    /// Returns true if no node can be ahead of this new one, because it got the expected number.
+    ///
+    /// The number could also come from a new directory that has counted just as far. But that takes
+    /// one transaction to delete the old directory, and one more for every two numbers.
+    pub(super) fn proves_first(self, path: &str, czxid: i64) -> bool {
+        let transactions_between = czxid.saturating_sub(self.previous_czxid) - 1;
+        let too_few = 0..=i64::from(self.number.div_ceil(2));
+        sequence_number(path) == Some(self.number)
+            && (self.number == 0 || too_few.contains(&transactions_between))
+    }
+}
+
+/// Returns true if a new waiter with this name prefix would get a lease without waiting.
+pub(super) fn has_room(prefix: &str, mut children: Vec<String>) -> bool {
+    let last = format!("{prefix}{}", SEQUENCE_LIMIT - 1);
+    children.push(last.clone());
+    queue_position(&last, children) == QueuePosition::Granted
+}
+
 /// Returns the child nodes that are waiters, sorted by sequence number and then by name. Sequence
 /// numbers can be equal only if an administrator has recreated the parent node.
 pub(super) fn sorted_waiters(children: Vec<String>) -> Vec<String> {
@@ -143,6 +179,20 @@ mod tests {
             assert_eq!(queue_position(late, all.clone()), QueuePosition::CounterExhausted);
             assert_eq!(queue_position(late, children(&[late])), QueuePosition::CounterExhausted);
         }
+    }
+
+    #[test]
+    fn g1_a_number_only_proves_the_first_place_if_no_new_directory_can_have_reached_it() {
+        let next = NextNumber::after("/n/a-0000000009", 100).unwrap();
+        assert!(next.proves_first("/n/b-0000000010", 102));
+        assert!(next.proves_first("/n/b-0000000010", 106));
+        // One transaction deletes the directory, and five take two numbers each.
+        assert!(!next.proves_first("/n/b-0000000010", 107));
+        assert!(!next.proves_first("/n/b-0000000010", 99));
+        assert!(!next.proves_first("/n/b-0000000011", 102));
+        assert!(!next.proves_first("/n/b-0000000009", 102));
+        assert!(NextNumber::FIRST.proves_first("/n/b-0000000000", 1 << 40));
+        assert!(!NextNumber::FIRST.proves_first("/n/b-0000000001", 1));
     }
 
     #[test]

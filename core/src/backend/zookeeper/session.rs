@@ -1,10 +1,12 @@
 //! A session and its requests. All requests go through this file, which keeps the crate
-//! `zookeeper-client` replaceable. Callers must know three things about the crate:
+//! `zookeeper-client` replaceable. Callers must know four things about the crate:
 //!
 //! - Calling a method sends the request, and dropping the future doesn't cancel it. So the methods
 //!   here aren't `async`, and the caller must await the reply to find out what happened.
 //! - Requests made while the connection is down fail. So call [`Session::wait_until_connected`]
 //!   first.
+//! - It writes each request separately, without `TCP_NODELAY`. So requests that follow an unanswered
+//!   one usually wait for its reply, and cost a second round trip.
 //! - The crate's timers and sockets run on a global thread, which doesn't survive a fork.
 
 use std::future::Future;
@@ -218,6 +220,19 @@ impl SessionConfig {
 
 type RequestFuture<'a, T> = futures_util::future::BoxFuture<'a, Result<T, RequestError>>;
 
+/// A transaction's error. It has the index of an operation if that operation failed the transaction.
+pub(super) type TransactionError = (Option<usize>, RequestError);
+
+/// One step of a transaction.
+pub(super) enum Operation<'a> {
+    /// Fails unless this node exists.
+    Check(&'a str),
+    /// Creates an ephemeral sequential node with this prefix and data.
+    Create(String, Vec<u8>),
+    CreateContainer(String),
+    Delete(String),
+}
+
 impl Session {
     pub(super) fn id(&self) -> i64 {
         self.connection().client.session_id().0
@@ -335,18 +350,62 @@ impl Session {
 
     /// Sends a transaction that succeeds only if all these nodes exist. If a check fails, the error
     /// includes the index of its path.
-    pub(super) async fn check_nodes_exist(
+    pub(super) async fn check_nodes_exist(&self, paths: &[&str]) -> Result<(), TransactionError> {
+        let checks = Vec::from_iter(paths.iter().map(|path| Operation::Check(path)));
+        self.commit(&checks).await.map(drop)
+    }
+
+    /// Sends a transaction, and returns the path and the stat of each [`Operation::Create`]. Older
+    /// servers return a stat without an owner (ZOOKEEPER-4026).
+    pub(super) async fn commit(
         &self,
-        paths: &[&str],
-    ) -> Result<(), (Option<usize>, RequestError)> {
+        operations: &[Operation<'_>],
+    ) -> Result<Vec<(String, NodeStat)>, TransactionError> {
         let connection = self.connection();
         let mut multi = connection.client.new_multi_writer();
-        let added = paths.iter().try_for_each(|path| multi.add_check_version(path, -1));
+        let container = zk::CreateMode::Container.with_acls(self.acls);
+        let node = zk::CreateMode::EphemeralSequential.with_acls(self.acls);
+        let added = operations.iter().try_for_each(|operation| match operation {
+            Operation::Check(path) => multi.add_check_version(path, -1),
+            Operation::Create(prefix, data) => multi.add_create(prefix, data, &node),
+            Operation::CreateContainer(path) => multi.add_create(path, b"", &container),
+            Operation::Delete(path) => multi.add_delete(path, None),
+        });
         added.map_err(|error| (None, RequestError::from(error)))?;
-        multi.commit().await.map(drop).map_err(|error| match error {
+        let results = multi.commit().await.map_err(|error| match error {
             zk::MultiWriteError::RequestFailed { source } => (None, source.into()),
             zk::MultiWriteError::OperationFailed { index, source } => (Some(index), source.into()),
-        })
+        })?;
+        let created = operations.iter().zip(results).filter_map(|pair| match pair {
+            (Operation::Create(..), zk::MultiWriteResult::Create { path, stat }) => {
+                Some((path, stat.into()))
+            }
+            _ => None,
+        });
+        Ok(created.collect())
+    }
+
+    /// Lists the directories in one request, which also reads the stat of `node` if it exists.
+    pub(super) async fn list_all(
+        &self,
+        directories: &[&str],
+        node: Option<&str>,
+    ) -> Result<(Vec<Result<Vec<String>, RequestError>>, Option<NodeStat>), RequestError> {
+        let connection = self.connection();
+        let mut multi = connection.client.new_multi_reader();
+        directories.iter().try_for_each(|path| multi.add_get_children(path))?;
+        node.map_or(Ok(()), |path| multi.add_get_data(path))?;
+        let mut results = multi.commit().await?.into_iter();
+        let listings = results.by_ref().take(directories.len()).map(|result| match result {
+            zk::MultiReadResult::Children { children } => Ok(children),
+            zk::MultiReadResult::Error { err } => Err(err.into()),
+            other => Err(RequestError::Unexpected(format!("{other:?}"))),
+        });
+        let listings = listings.collect();
+        match results.next() {
+            Some(zk::MultiReadResult::Data { stat, .. }) => Ok((listings, Some(stat.into()))),
+            _ => Ok((listings, None)),
+        }
     }
 }
 

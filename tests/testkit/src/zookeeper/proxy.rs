@@ -28,6 +28,7 @@ pub enum Op {
     Sync,
     Ping,
     Multi,
+    MultiRead,
     SetWatches,
     RemoveWatches,
     Event,
@@ -47,6 +48,7 @@ impl Op {
             14 => Op::Multi,
             18 => Op::RemoveWatches,
             19 => Op::CreateContainer,
+            22 => Op::MultiRead,
             101 | 105 => Op::SetWatches,
             _ => Op::Other,
         }

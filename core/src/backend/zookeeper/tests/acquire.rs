@@ -9,8 +9,10 @@ use crate::protocol::messages::ReleaseReply;
 #[ignore = "needs a server: make test-core"]
 async fn g5_the_list_request_follows_the_create_request() {
     let fixture = Fixture::new().await;
-    let (first, _) = fixture.hold(TTL).await;
-    fixture.release(&first).await;
+    // The client doesn't predict the next number after a node that wasn't alone.
+    let theirs = fixture.create_foreign_node("lock-").await;
+    fixture.release(&fixture.add_waiter(TTL).await).await;
+    fixture.raw.delete(&theirs, None).await.unwrap();
     fixture.proxy.take_frames();
     fixture.proxy.once(Frame::Reply(Op::Create), Action::Hold);
     let waiter = waiter(TTL);

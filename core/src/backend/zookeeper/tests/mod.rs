@@ -28,6 +28,7 @@ use crate::token::Token;
 mod acquire;
 mod admin;
 mod deadlines;
+mod followers;
 mod limits;
 mod lost_replies;
 mod plain;

@@ -1,4 +1,6 @@
-//! Tests for the number of round trips, with a slow network.
+//! Tests for the number of requests and round trips.
+
+use fencelock_testkit::zookeeper::Op;
 
 use super::*;
 
@@ -31,4 +33,56 @@ async fn g4_a_free_lock_costs_two_round_trips_at_most_and_its_release_one_slow()
         (1.0..2.6).contains(&acquire) && (1.0..1.6).contains(&release),
         "round trips: {least:?}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
+async fn g4_a_lock_that_only_this_client_uses_costs_one_request() {
+    for limit in [1, 3, crate::protocol::messages::NO_LIMIT] {
+        let fixture = Fixture::new().await;
+        // Other tests write to the same server, so the number may have to grow first.
+        wait_until("an acquire without a listing", || async {
+            let waiter = waiter_with_limit(limit, TTL);
+            fixture.proxy.take_frames();
+            expect_granted(fixture.enqueue(&waiter).await);
+            fixture.release(&waiter).await;
+            fixture.proxy.take_requests() == [Op::Create, Op::Delete]
+        })
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
+async fn g4_a_new_name_costs_three_requests() {
+    let fixture = Fixture::new().await;
+    let root = zk::CreateMode::Persistent.with_acls(zk::Acls::anyone_all());
+    fixture.raw.create(&fixture.root, b"", &root).await.unwrap();
+    fixture.hold(TTL).await;
+    let mut requests = fixture.proxy.take_requests();
+    // A heartbeat is a transaction too.
+    requests.retain(|op| *op != Op::Multi);
+    assert_eq!(requests, [Op::CreateContainer, Op::Create]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
+async fn g1_the_expected_number_is_no_grant_in_a_new_directory() {
+    let fixture = Fixture::new().await;
+    let (first, _) = fixture.hold(TTL).await;
+    fixture.release(&first).await;
+    fixture.raw.delete(&fixture.directory(), None).await.unwrap();
+    fixture.create_foreign_node("lock-").await;
+    let waiting = fixture.add_waiter(TTL).await;
+    assert!(fixture.node_of(&waiting).await.unwrap().ends_with("0000000001"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
+async fn g1_the_number_after_a_waiter_that_withdrew_is_no_grant() {
+    let fixture = Fixture::new().await;
+    fixture.create_foreign_node("lock-").await;
+    for _ in 0..20 {
+        fixture.release(&fixture.add_waiter(TTL).await).await;
+    }
 }
