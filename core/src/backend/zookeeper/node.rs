@@ -273,12 +273,12 @@ impl NodeTask<'_> {
             let _ = self.node.czxid.set(stat.czxid);
         }
         self.heartbeat.register_node(self.node);
-        let was_alone = children.as_deref().is_some_and(|all| all == [node_name(&path)]);
+        let mut was_alone = None;
         let outcome = tokio::select! {
             biased;
             () = self.node.releasing.cancelled() => None,
             () = self.node.deleted_externally.cancelled() => Some(WaitOutcome::NodeDeleted),
-            outcome = self.wait_for_grant(&path, children) => Some(outcome),
+            outcome = self.wait_for_grant(&path, children, &mut was_alone) => Some(outcome),
         };
         let is_full = matches!(outcome, Some(WaitOutcome::CounterExhausted));
         let final_state = match outcome {
@@ -310,7 +310,7 @@ impl NodeTask<'_> {
         let release_result = self.delete_node(&path).await;
         if is_full {
             self.reset_sequence_counter().await;
-        } else if was_alone && release_result.is_ok() {
+        } else if was_alone == Some(true) && release_result.is_ok() {
             self.heartbeat.cache_directory(self.directory, NextNumber::after(&path, stat.czxid));
         }
         self.set_state(final_state.unwrap_or(NodeState::Gone));
@@ -333,8 +333,14 @@ impl NodeTask<'_> {
         }
     }
 
-    /// Waits until the node at `path` holds the lock, or can no longer get it.
-    async fn wait_for_grant(&self, path: &str, mut listed: Option<Vec<String>>) -> WaitOutcome {
+    /// Waits until the node at `path` holds the lock, or can no longer get it. Sets `was_alone` to
+    /// whether the first listing had no other child.
+    async fn wait_for_grant(
+        &self,
+        path: &str,
+        mut listed: Option<Vec<String>>,
+        was_alone: &mut Option<bool>,
+    ) -> WaitOutcome {
         let own_name = node_name(path);
         let mut watches: Vec<(String, Pin<Box<_>>)> = Vec::new();
         loop {
@@ -357,6 +363,7 @@ impl NodeTask<'_> {
                     }
                 }
             };
+            was_alone.get_or_insert(children == [own_name]);
             match queue_position(own_name, children) {
                 QueuePosition::Granted => return WaitOutcome::Granted,
                 QueuePosition::Missing => return WaitOutcome::NodeDeleted,

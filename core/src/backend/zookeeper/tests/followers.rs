@@ -269,3 +269,14 @@ async fn the_longest_names_fit_into_a_transaction_below_a_chroot() {
         assert_eq!(client.release(waiter, None, false).await.unwrap(), ReleaseReply::Released);
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
+async fn g4_a_lock_that_another_client_has_used_and_released_still_gets_followers() {
+    let fixture = Fixture::new().await;
+    fixture.release(&fixture.hold(TTL).await.0).await;
+    let theirs = fixture.create_foreign_node("lock-").await;
+    fixture.raw.delete(&theirs, None).await.unwrap();
+    fixture.release(&fixture.hold(TTL).await.0).await;
+    assert_eq!(take(&fixture.zookeeper, &cart_with_limit(1, ["n", "x"])).await.len(), 2);
+}
