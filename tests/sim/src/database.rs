@@ -54,18 +54,23 @@ impl Database {
         self.session_ended.notify_waiters();
     }
 
-    async fn write(&self, session: u64, values: &[String]) -> Result<String, SqlError> {
-        let number = |index: usize| values[index].parse::<u64>().expect("a number");
-        let (name, token) = (&values[0], number(1));
+    async fn write(
+        &self,
+        session: u64,
+        name: &str,
+        token: &str,
+        millis: &str,
+    ) -> Result<String, SqlError> {
+        let [token, millis] = [token, millis].map(|text| text.parse::<u64>().expect("a number"));
         let unlocked = async {
             while self.row(name).writer.is_some() {
                 self.session_ended.notified().await;
             }
         };
-        cancel_after(Duration::from_millis(number(2)), unlocked).await.ok_or(LOCK_NOT_AVAILABLE)?;
+        cancel_after(Duration::from_millis(millis), unlocked).await.ok_or(LOCK_NOT_AVAILABLE)?;
         self.check_open(session)?;
         let mut rows = self.rows.borrow_mut();
-        let row = rows.entry(name.clone()).or_default();
+        let row = rows.entry(name.to_owned()).or_default();
         if token < row.token {
             return Err(CHECK_VIOLATION);
         }
@@ -153,7 +158,16 @@ impl Adapter for Pool {
         let database = transaction.reach().await?;
         let row = database.row(&values[0]);
         Ok(if sql.starts_with("INSERT INTO fencelock_fence") {
-            Some(database.write(transaction.session, values).await?)
+            Some(database.write(transaction.session, &values[0], &values[1], &values[2]).await?)
+        } else if sql.starts_with("WITH written") {
+            let mut result = None;
+            for (name, token) in items(&values[1]).zip(items(&values[2])) {
+                result = Some(database.write(transaction.session, name, token, &values[0]).await?);
+            }
+            result
+        } else if sql.contains("SELECT classid FROM label") {
+            let is_held = |name| database.row(name).writer.is_some();
+            items(&values[0]).position(is_held).map(|index| index.to_string())
         } else if sql.contains("txid_status") {
             Some("open".into())
         } else if sql.contains("pg_terminate_backend") {
@@ -189,6 +203,11 @@ impl Adapter for Pool {
     fn describe(error: &SqlError) -> DatabaseError {
         DatabaseError { sqlstate: Some(error.0.into()), code: None, message: error.to_string() }
     }
+}
+
+/// Returns the items of an array, none of which may contain a comma or an escape.
+fn items(array: &str) -> impl Iterator<Item = &str> {
+    array[1..array.len() - 1].split(',').map(|item| item.trim_matches('"'))
 }
 
 /// An error of the database, with its SQLSTATE.

@@ -3,6 +3,7 @@
 //! Its procedures are written as `async fn`, so that they read from top to bottom. They need
 //! no runtime. Each `await` hands one statement to the caller, and the reply resumes the procedure.
 
+mod batch;
 mod errors;
 mod h2;
 mod sql;
@@ -90,11 +91,13 @@ pub(crate) struct Moment {
     pub(crate) is_held: bool,
 }
 
+type Row = (Name, Token);
+
 /// One attempt to write the fence, in one database transaction.
 #[derive(Clone, Debug)]
 pub(crate) struct Attempt {
     /// The names with their tokens. They are sorted, so that two holders can't deadlock.
-    pub(crate) rows: Vec<(Name, Token)>,
+    pub(crate) rows: Vec<Row>,
     pub(crate) dialect: Dialect,
     pub(crate) start: Start,
     /// A random id that tells this attempt from all others.

@@ -1,4 +1,4 @@
-//! The dialects, and every statement that the protocol runs.
+//! The dialects, and the statements of the protocol. Those for several rows are in `batch`.
 //!
 //! All values are bound as text, because drivers disagree about numbers and bytes. No text contains
 //! a value, so a driver prepares each statement once.
@@ -117,6 +117,9 @@ impl Dialect {
     }
 }
 
+/// The column in which a query returns its result.
+pub(super) const COLUMN: Option<&str> = Some("fencelock");
+
 /// A statement with its values.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Statement {
@@ -160,21 +163,20 @@ impl Statement {
     }
 
     pub(super) const fn query(dialect: Dialect, sql: &'static str) -> Self {
-        let column = Some("fencelock");
-        Statement { dialect, sql: Cow::Borrowed(sql), values: Vec::new(), column }
+        Statement { dialect, sql: Cow::Borrowed(sql), values: Vec::new(), column: COLUMN }
     }
 
-    fn formatted(dialect: Dialect, sql: String, column: Option<&'static str>) -> Self {
+    pub(super) fn formatted(dialect: Dialect, sql: String, column: Option<&'static str>) -> Self {
         Statement { dialect, sql: sql.into(), values: Vec::new(), column }
     }
 
-    pub(super) fn with<const N: usize>(self, values: [String; N]) -> Self {
-        Statement { values: values.into(), ..self }
+    pub(super) fn with(self, values: impl IntoIterator<Item = String>) -> Self {
+        Statement { values: values.into_iter().collect(), ..self }
     }
 }
 
 /// Returns the value for a name. MySQL gets hexadecimal digits, which no character set can change.
-fn key(dialect: Dialect, name: &Name) -> String {
+pub(super) fn key(dialect: Dialect, name: &Name) -> String {
     match dialect {
         Dialect::Mysql | Dialect::Mariadb => {
             name.as_str().bytes().map(|byte| format!("{byte:02x}")).collect()
@@ -233,7 +235,7 @@ pub(super) mod postgresql {
     use std::time::Duration;
 
     use super::Dialect::Postgresql;
-    use super::{Name, Statement};
+    use super::{COLUMN, Name, Statement};
     use crate::protocol::owner::OwnerId;
     use crate::token::Token;
 
@@ -256,6 +258,23 @@ pub(super) mod postgresql {
         Statement::query(Postgresql, sql).with([limit.as_millis().to_string()])
     }
 
+    /// The end of an `INSERT` for [`write()`], which runs for each row.
+    pub(crate) const UPSERT: &str = "ON CONFLICT (name) DO UPDATE SET token = \
+          CASE WHEN f.token <= excluded.token THEN excluded.token ELSE -excluded.token END \
+        RETURNING concat(txid_current(), CASE CAST(xmin AS text) \
+            WHEN CAST(mod(txid_current(), 4294967296) AS text) THEN ' top' ELSE ' savepoint' \
+          END) AS fencelock, \
+          pg_try_advisory_xact_lock_shared(hashtext(concat(tableoid, ' high ', name)), \
+            CAST(CAST(token >> 32 AS bit(32)) AS int)) AS high, \
+          pg_try_advisory_xact_lock_shared(hashtext(concat(tableoid, ' low ', name)), \
+            CAST(CAST(token AS bit(32)) AS int)) AS low";
+
+    /// The columns of [`write()`] that run after the last row. They take `id` and `previous`.
+    pub(crate) const FINISH: &str = "set_config('fencelock.ids', \
+          concat(current_setting('fencelock.ids', true), CAST(? AS text)), true) AS ids, \
+        set_config('lock_timeout', coalesce(nullif(CAST(? AS text), ''), \
+          current_setting('fencelock.was')), true) AS lock_timeout";
+
     /// Writes a row. Returns the transaction's id, and `top` unless a savepoint is open.
     ///
     /// A lower token is negated, which violates the constraint. The statement also does three
@@ -272,23 +291,12 @@ pub(super) mod postgresql {
         limit: Duration,
         previous: Option<String>,
     ) -> Statement {
-        let sql = "INSERT INTO fencelock_fence AS f (name, token) \
-            SELECT CAST(? AS text), CAST(CAST(? AS text) AS bigint) FROM (SELECT \
-              set_config('fencelock.was', current_setting('lock_timeout'), true), \
-              set_config('lock_timeout', CAST(? AS text), true)) AS wait \
-            ON CONFLICT (name) DO UPDATE SET token = \
-              CASE WHEN f.token <= excluded.token THEN excluded.token ELSE -excluded.token END \
-            RETURNING concat(txid_current(), CASE CAST(xmin AS text) \
-                WHEN CAST(mod(txid_current(), 4294967296) AS text) THEN ' top' ELSE ' savepoint' \
-              END) AS fencelock, \
-              set_config('fencelock.ids', \
-                concat(current_setting('fencelock.ids', true), CAST(? AS text)), true) AS ids, \
-              set_config('lock_timeout', coalesce(nullif(CAST(? AS text), ''), \
-                current_setting('fencelock.was')), true) AS lock_timeout, \
-              pg_try_advisory_xact_lock_shared(hashtext(concat(tableoid, ' high ', name)), \
-                CAST(CAST(token >> 32 AS bit(32)) AS int)) AS high, \
-              pg_try_advisory_xact_lock_shared(hashtext(concat(tableoid, ' low ', name)), \
-                CAST(CAST(token AS bit(32)) AS int)) AS low";
+        let sql = format!(
+            "INSERT INTO fencelock_fence AS f (name, token) \
+             SELECT CAST(? AS text), CAST(CAST(? AS text) AS bigint) FROM (SELECT \
+               set_config('fencelock.was', current_setting('lock_timeout'), true), \
+               set_config('lock_timeout', CAST(? AS text), true)) AS wait {UPSERT}, {FINISH}"
+        );
         let limit = limit.as_millis().to_string();
         let values = [
             name.as_str().into(),
@@ -297,7 +305,7 @@ pub(super) mod postgresql {
             id.to_string(),
             previous.unwrap_or_default(),
         ];
-        Statement::query(Postgresql, sql).with(values)
+        Statement::formatted(Postgresql, sql, COLUMN).with(values)
     }
 
     /// Returns `open` inside the transaction that wrote the fence, and else that one's outcome.
@@ -308,40 +316,41 @@ pub(super) mod postgresql {
         Statement::query(Postgresql, sql).with([id.to_string(), transaction_id.into()])
     }
 
+    /// A table of the advisory locks by which other transactions have published their tokens.
+    pub(crate) const LABEL: &str = "label AS MATERIALIZED ( \
+        SELECT pid, classid, CAST(objid AS bigint) AS half \
+        FROM pg_locks WHERE locktype = 'advisory' AND objsubid = 2 \
+        AND mode = 'ShareLock' AND pid <> pg_backend_pid() AND database = \
+          (SELECT oid FROM pg_database WHERE datname = current_database()))";
+
     /// Prefixes a query with `holder`: the `pid` and `token` of other transactions at a row.
-    macro_rules! with_holder {
-        ($query:literal) => {
-            concat!(
-                "WITH fence AS (SELECT CAST(CAST('fencelock_fence' AS regclass) AS oid) AS id, \
-                   CAST(? AS text) AS name), \
-                 label AS MATERIALIZED (SELECT pid, classid, CAST(objid AS bigint) AS half \
-                   FROM pg_locks WHERE locktype = 'advisory' AND objsubid = 2 \
-                   AND mode = 'ShareLock' AND pid <> pg_backend_pid() AND database = \
-                     (SELECT oid FROM pg_database WHERE datname = current_database())), \
-                 holder AS (SELECT pid, max((high.half << 32) | low.half) AS token \
-                   FROM fence, label AS high JOIN label AS low USING (pid) \
-                   WHERE high.classid = CAST(hashtext(concat(id, ' high ', name)) AS oid) \
-                   AND low.classid = CAST(hashtext(concat(id, ' low ', name)) AS oid) \
-                   GROUP BY pid) ",
-                $query
-            )
-        };
+    fn with_holder(query: &str) -> Statement {
+        let sql = format!(
+            "WITH fence AS (SELECT CAST(CAST('fencelock_fence' AS regclass) AS oid) AS id, \
+               CAST(? AS text) AS name), {LABEL}, \
+             holder AS (SELECT pid, max((high.half << 32) | low.half) AS token \
+               FROM fence, label AS high JOIN label AS low USING (pid) \
+               WHERE high.classid = CAST(hashtext(concat(id, ' high ', name)) AS oid) \
+               AND low.classid = CAST(hashtext(concat(id, ' low ', name)) AS oid) \
+               GROUP BY pid) {query}"
+        );
+        Statement::formatted(Postgresql, sql, COLUMN)
     }
 
     /// Returns the token and the session of the transaction that holds a row.
     pub(crate) fn blocker(name: &Name) -> Statement {
-        let sql = with_holder!("SELECT concat(token, ' ', pid) AS fencelock FROM holder");
-        Statement::query(Postgresql, sql).with([name.as_str().into()])
+        with_holder("SELECT concat(token, ' ', pid) AS fencelock FROM holder")
+            .with([name.as_str().into()])
     }
 
     /// Ends the session that holds a row with a lower token. It repeats the lookup, so that the
     /// session has the least time to move on.
     pub(crate) fn evict(name: &Name, token: Token) -> Statement {
-        let sql = with_holder!(
+        with_holder(
             "SELECT CAST(pg_terminate_backend(pid) AS text) AS fencelock FROM holder \
-             WHERE token < CAST(CAST(? AS text) AS bigint)"
-        );
-        Statement::query(Postgresql, sql).with([name.as_str().into(), token.to_string()])
+             WHERE token < CAST(CAST(? AS text) AS bigint)",
+        )
+        .with([name.as_str().into(), token.to_string()])
     }
 }
 
@@ -395,13 +404,6 @@ pub(super) mod mysql {
             statement.sql.to_mut().insert_str(0, &prefix);
         }
         statement
-    }
-
-    /// Locks a row and leaves it unchanged, so that [`writer`] still reads it from the snapshot.
-    pub(crate) fn lock_row(name: &Name, token: Token) -> Statement {
-        let sql = "INSERT INTO fencelock_fence (name, token) VALUES (UNHEX(?), CAST(? AS signed)) \
-            ON DUPLICATE KEY UPDATE token = token";
-        Statement::command(Mysql, sql).with([key(Mysql, name), token.to_string()])
     }
 
     /// Writes a row, and records the session and `id` in it.
@@ -471,8 +473,7 @@ pub(super) mod sqlite {
     use std::borrow::Cow;
 
     use super::Dialect::Sqlite;
-    use super::{Name, Statement};
-    use crate::token::Token;
+    use super::Statement;
 
     /// The longest wait for another writer. It is short, because it blocks the caller's thread.
     pub(crate) const SLICE_MILLIS: u32 = 100;
@@ -491,15 +492,6 @@ pub(super) mod sqlite {
     /// A pragma takes no parameters, but each connection only needs two values.
     pub(crate) fn set_busy_timeout(millis: u32) -> Statement {
         Statement::formatted(Sqlite, format!("PRAGMA busy_timeout = {millis}"), Some("timeout"))
-    }
-
-    /// Writes a row, and locks the whole database. A lower token violates the constraint.
-    pub(crate) fn write(name: &Name, token: Token) -> Statement {
-        let sql = "INSERT INTO fencelock_fence AS f (name, token) VALUES (?, CAST(? AS integer)) \
-            ON CONFLICT (name) DO UPDATE SET token = \
-              CASE WHEN f.token <= excluded.token THEN excluded.token ELSE -excluded.token END \
-            WHERE f.token <> excluded.token";
-        Statement::command(Sqlite, sql).with([name.as_str().into(), token.to_string()])
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::errors::Cause;
 use super::sql::{self, mongodb, mysql, postgresql};
-use super::{Action, Attempt, Dialect, Entry, Failure, Port, Receipt, Start, h2};
+use super::{Action, Attempt, Dialect, Entry, Failure, Port, Receipt, Start, batch, h2};
 use crate::error::{ErrorKind, Result};
 
 /// Succeeds if an open transaction will see all commits that happen before its fence.
@@ -99,12 +99,9 @@ async fn is_safe(
 /// The work may have committed again since the fenced transaction, which no driver can tell. That
 /// did no harm if no other holder has come in the meantime.
 async fn was_last_writer(port: &Port, attempt: &Attempt) -> Result<bool, Cause> {
-    for (name, token) in &attempt.rows {
-        let expected = match attempt.dialect {
-            Dialect::Mysql | Dialect::Mariadb => attempt.id.to_string(),
-            _ => token.to_string(),
-        };
-        if port.execute(sql::last_writer(attempt.dialect, name)).await? != Some(expected) {
+    for rows in batch::split(attempt, None) {
+        let (query, expected) = batch::last_writer(attempt, &attempt.rows[rows]);
+        if port.execute(query).await? != Some(expected) {
             return Ok(false);
         }
     }

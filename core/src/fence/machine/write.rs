@@ -1,13 +1,15 @@
 //! Writes the fence: the statements at the start of a transaction, and the rules for retries.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use super::errors::Cause;
 use super::sql::{self, mongodb, mysql, postgresql, sqlite};
-use super::{Action, Attempt, Dialect, Entry, Failure, Moment, Port, Receipt, Start, h2};
+use super::{
+    Action, Attempt, Dialect, Entry, Failure, Moment, Port, Receipt, Row, Start, batch, h2,
+};
 use crate::diagnostics::describe::HumanDuration;
 use crate::error::{Error, ErrorKind, Result};
-use crate::name::Name;
 use crate::protocol::instant::Instant;
 use crate::protocol::owner::OwnerId;
 
@@ -34,13 +36,23 @@ pub(super) struct Retries {
     blocked_since: Option<Instant>,
     /// A query that has to wait for the next transaction, because a failure has aborted this one.
     lookup: Option<Lookup>,
+    /// The most rows for one statement, if that is less than the dialect allows.
+    max_rows: Option<usize>,
 }
 
-/// A query about the row with this index.
-#[derive(Clone, Copy, Debug)]
+/// A query about the rows of a statement that has failed.
+#[derive(Clone, Debug)]
 enum Lookup {
-    Blocker(usize),
-    HighestToken(usize),
+    Blocker(Range<usize>),
+    HighestToken(Range<usize>),
+}
+
+/// The open transaction of another session, which holds the row with the index `row`.
+#[derive(Clone, Copy)]
+struct Blocker {
+    row: usize,
+    session: u64,
+    token: u64,
 }
 
 /// The reason why an attempt stopped.
@@ -56,7 +68,7 @@ impl From<Cause> for Stop {
 }
 
 pub(super) async fn write(entry: &mut Entry, port: &Port, attempt: &Attempt) -> Result<Action> {
-    let mut writer = Writer { entry, port, attempt, row: 0 };
+    let mut writer = Writer { entry, port, attempt, rows: 0..0 };
     match writer.run().await {
         Ok(action) => Ok(action),
         Err(Stop::Error(error)) => Err(error),
@@ -132,15 +144,19 @@ struct Writer<'a> {
     entry: &'a mut Entry,
     port: &'a Port,
     attempt: &'a Attempt,
-    /// The index of the row that is being written.
-    row: usize,
+    /// The indexes of the rows that are being written.
+    rows: Range<usize>,
 }
 
-impl Writer<'_> {
+impl<'a> Writer<'a> {
     async fn run(&mut self) -> Result<Action, Stop> {
         match self.entry.retries.lookup.take() {
-            Some(Lookup::Blocker(row)) => self.handle_blocker(row).await?,
-            Some(Lookup::HighestToken(row)) => self.check_conflict(row).await?,
+            Some(Lookup::Blocker(rows)) => self.handle_blocker(rows).await?,
+            Some(Lookup::HighestToken(rows)) => {
+                for row in rows {
+                    self.check_conflict(row).await?;
+                }
+            }
             None => {}
         }
         let mut was_stale = false;
@@ -182,7 +198,7 @@ impl Writer<'_> {
         self.entry.retries.was_rejected = true;
         // The first time, another holder may just have been faster.
         if was_rejected_before && is_held && !may_retry {
-            self.entry.retries.lookup = Some(Lookup::HighestToken(self.row));
+            self.entry.retries.lookup = Some(Lookup::HighestToken(self.rows.clone()));
             return Ok(Action::Retry { delay: Duration::ZERO, release: false });
         }
         Ok(self.entry.retry(self.attempt.id, now, true))
@@ -214,9 +230,9 @@ impl Writer<'_> {
         let Moment { now, is_held } = self.port.moment();
         let can_restart = self.attempt.start.can_restart();
         if can_restart && self.attempt.dialect == Dialect::Postgresql {
-            self.entry.retries.lookup = Some(Lookup::Blocker(self.row));
+            self.entry.retries.lookup = Some(Lookup::Blocker(self.rows.clone()));
         } else {
-            self.handle_blocker(self.row).await?;
+            self.handle_blocker(self.rows.clone()).await?;
         }
         // MongoDB never waits for another transaction, however long its reply takes.
         let has_waited = self.attempt.dialect != Dialect::Mongodb && began.until(now) >= MIN_SLICE;
@@ -242,15 +258,19 @@ impl Writer<'_> {
     }
 
     /// Finds the session that holds a row. Then fails, evicts that session, or keeps waiting.
-    async fn handle_blocker(&mut self, row: usize) -> Result<(), Stop> {
-        let blocker = self.find_blocker(row).await?;
+    async fn handle_blocker(&mut self, rows: Range<usize>) -> Result<(), Stop> {
+        let blocker = self.find_blocker(rows.clone()).await?;
+        if blocker.is_none() {
+            // The session's limit for a statement may be too short for so many rows.
+            self.entry.retries.max_rows = Some(rows.len().div_ceil(2));
+        }
         let Moment { now, is_held } = self.port.moment();
         let waited = self.entry.waited(now);
-        let own_token = self.attempt.rows[row].1.get();
+        let own_token = |row: usize| self.attempt.rows[row].1.get();
         match blocker {
             // Parallel transactions of one lease take turns. A nested one would wait forever.
-            Some((session, token))
-                if token == own_token
+            Some(Blocker { row, session, token })
+                if token == own_token(row)
                     && (!self.attempt.start.can_restart()
                         || waited >= RETRY_BUDGET
                         || now >= self.entry.deadline) =>
@@ -262,12 +282,12 @@ impl Writer<'_> {
                 Err(Stop::Error(self.entry.fail(ErrorKind::Unfenced, text)))
             }
             _ if now >= self.entry.deadline => {
-                Err(Stop::Error(self.entry.blocked_error(blocker.map(|(session, _)| session))))
+                Err(Stop::Error(self.entry.blocked_error(blocker.map(|found| found.session))))
             }
-            Some((session, token))
+            Some(Blocker { row, session, token })
                 if self.entry.options.evict_stale
                     && is_held
-                    && token < own_token
+                    && token < own_token(row)
                     && waited >= SLICE =>
             {
                 self.evict(row, session).await
@@ -289,14 +309,14 @@ impl Writer<'_> {
         }
     }
 
-    /// Returns the session and the token of the transaction that holds a row.
-    async fn find_blocker(&self, row: usize) -> Result<Option<(u64, u64)>, Cause> {
-        let (port, name) = (self.port, &self.attempt.rows[row].0);
+    /// Returns the transaction at the first of `rows` that another session holds.
+    async fn find_blocker(&self, rows: Range<usize>) -> Result<Option<Blocker>, Cause> {
+        let (port, start, rows) = (self.port, rows.start, &self.attempt.rows[rows]);
         let found = match self.attempt.dialect {
-            Dialect::Postgresql => port.execute(postgresql::blocker(name)).await?,
+            Dialect::Postgresql => self.find_open_writer_postgresql(rows).await?,
             Dialect::Mysql | Dialect::Mariadb if self.can_find_blocker() => {
                 port.execute(mysql::ROLLBACK).await?;
-                match self.find_open_writer_mysql(name).await {
+                match self.find_open_writer_mysql(rows).await {
                     // The whole table is locked.
                     Err(Cause::Busy) => port.execute(mysql::ROLLBACK).await.map(|_| None)?,
                     found => found?,
@@ -304,23 +324,43 @@ impl Writer<'_> {
             }
             _ => None,
         };
-        Ok(found.and_then(|text| {
+        Ok(found.and_then(|(index, text)| {
             let mut numbers = text.split(' ').map(|word| word.parse().ok());
             let token = numbers.next()??;
-            Some((numbers.next()??, token))
+            Some(Blocker { row: start + index, session: numbers.next()??, token })
         }))
     }
 
-    async fn find_open_writer_mysql(&self, name: &Name) -> Result<Option<String>, Cause> {
+    async fn find_open_writer_postgresql(
+        &self,
+        rows: &[Row],
+    ) -> Result<Option<(usize, String)>, Cause> {
+        let index = match rows {
+            [_] => Some(0),
+            _ => self
+                .port
+                .execute(batch::first_held_postgresql(rows))
+                .await?
+                .and_then(|text| text.parse().ok()),
+        };
+        let Some(index) = index.filter(|index| *index < rows.len()) else { return Ok(None) };
+        Ok(self.port.execute(postgresql::blocker(&rows[index].0)).await?.map(|text| (index, text)))
+    }
+
+    async fn find_open_writer_mysql(&self, rows: &[Row]) -> Result<Option<(usize, String)>, Cause> {
         let port = self.port;
         port.execute(mysql::READ_UNCOMMITTED).await?;
-        let dirty = port.execute(mysql::blocker(name)).await?;
+        let dirty = port.execute(batch::writers_mysql(rows, true)).await?.unwrap_or_default();
         port.execute(mysql::ROLLBACK).await?;
         port.execute(mysql::READ_COMMITTED).await?;
-        let clean = port.execute(mysql::blocker(name)).await?;
+        let clean = port.execute(batch::writers_mysql(rows, true)).await?.unwrap_or_default();
         port.execute(mysql::ROLLBACK).await?;
-        // The two reads only differ while the writer's transaction is open.
-        Ok(dirty.filter(|dirty| Some(dirty) != clean.as_ref()))
+        // The two reads only differ while the writer's transaction is open. The third word shows
+        // that the number of its session isn't truncated.
+        let mut pairs = dirty.split(',').zip(clean.split(',')).take(rows.len()).enumerate();
+        let open =
+            pairs.find(|(_, (dirty, clean))| dirty != clean && dirty.split(' ').count() == 3);
+        Ok(open.map(|(index, (dirty, _))| (index, dirty.to_owned())))
     }
 
     async fn evict(&self, row: usize, session: u64) -> Result<(), Stop> {
@@ -355,6 +395,16 @@ impl Writer<'_> {
         self.entry.options.timeout.is_some()
     }
 
+    fn batches(&self) -> impl Iterator<Item = Range<usize>> + use<> {
+        batch::split(self.attempt, self.entry.retries.max_rows)
+    }
+
+    /// Records that the next statement writes `rows`, and returns them.
+    fn begin_batch(&mut self, rows: Range<usize>) -> &'a [Row] {
+        self.rows = rows.clone();
+        &self.attempt.rows[rows]
+    }
+
     /// Writes the tokens to all rows, and waits one slice at most for each.
     async fn write_rows(&mut self) -> Result<Receipt, Stop> {
         match self.attempt.dialect {
@@ -380,11 +430,10 @@ impl Writer<'_> {
             previous = Some(port.query(postgresql::limit_wait(self.slice())).await?);
         }
         let mut result = Err(Cause::NoResult);
-        for (index, (name, token)) in self.attempt.rows.iter().enumerate() {
-            self.row = index;
-            result = port
-                .query(postgresql::write(name, *token, id, self.slice(), previous.take()))
-                .await;
+        for rows in self.batches() {
+            let rows = self.begin_batch(rows);
+            result =
+                port.query(batch::write_postgresql(rows, id, self.slice(), previous.take())).await;
             if result.is_err() {
                 break;
             }
@@ -451,18 +500,19 @@ impl Writer<'_> {
         let may_have_snapshot = start != Start::Own;
         if may_have_snapshot {
             // The reads below begin the snapshot if there is none, so they must follow all waits.
-            for (index, (name, token)) in self.attempt.rows.iter().enumerate() {
-                self.row = index;
-                execute(mysql::lock_row(name, *token)).await?;
+            for rows in self.batches() {
+                execute(batch::lock_mysql(self.begin_batch(rows))).await?;
             }
         }
-        for (index, (name, token)) in self.attempt.rows.iter().enumerate() {
-            self.row = index;
+        for rows in self.batches() {
+            let rows = self.begin_batch(rows);
             let seen = match may_have_snapshot {
-                true => Some(port.execute(mysql::writer(name)).await?.unwrap_or_default()),
+                true => {
+                    Some(port.execute(batch::writers_mysql(rows, false)).await?.unwrap_or_default())
+                }
                 false => None,
             };
-            execute(mysql::write(name, *token, id, seen)).await?;
+            execute(batch::write_mysql(rows, id, seen)).await?;
         }
         Ok(())
     }
@@ -473,9 +523,8 @@ impl Writer<'_> {
         let previous = previous.parse().map_err(|_| Cause::NoResult)?;
         port.execute(sqlite::set_busy_timeout(sqlite::SLICE_MILLIS)).await?;
         let mut result = Ok(None);
-        for (index, (name, token)) in self.attempt.rows.iter().enumerate() {
-            self.row = index;
-            result = port.execute(sqlite::write(name, *token)).await;
+        for rows in self.batches() {
+            result = port.execute(batch::write_sqlite(self.begin_batch(rows))).await;
             if result.is_err() {
                 break;
             }
@@ -501,15 +550,15 @@ impl Writer<'_> {
     async fn write_h2(&mut self) -> Result<Receipt, Stop> {
         let mut receipt = Receipt::default();
         for row in 0..self.attempt.rows.len() {
-            self.row = row;
+            self.rows = row..row + 1;
             receipt.transaction_id = h2::write(self.port, self.attempt, row, self.slice()).await?;
         }
         Ok(receipt)
     }
 
     async fn write_mongodb(&mut self) -> Result<(), Stop> {
-        for (index, (name, token)) in self.attempt.rows.iter().enumerate() {
-            self.row = index;
+        for (row, (name, token)) in self.attempt.rows.iter().enumerate() {
+            self.rows = row..row + 1;
             if self.port.query(mongodb::write(name, *token)).await? != token.to_string() {
                 return Err(Cause::Rejected.into());
             }

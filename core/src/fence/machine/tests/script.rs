@@ -16,9 +16,31 @@ pub(super) const UPSERT: &str = "INSERT INTO fencelock_fence";
 pub(super) const PG_LIMIT: &str = "SELECT current_setting('lock_timeout')";
 pub(super) const PG_STATUS: &str = "txid_status";
 pub(super) const PG_BLOCKER: &str = "concat(token, ' ', pid)";
+pub(super) const PG_FIRST_HELD: &str = "SELECT classid FROM label";
 pub(super) const PG_EVICT: &str = "pg_terminate_backend";
 pub(super) const MYSQL_WRITER: &str = "CONCAT_WS(' ', token, transaction_id) AS fencelock";
+pub(super) const MYSQL_WRITERS: &str = "GROUP_CONCAT";
 pub(super) const MYSQL_IN_TRANSACTION: &str = "@@transaction_read_only";
+
+/// Returns sorted names.
+pub(super) fn names(count: usize) -> &'static [&'static str] {
+    (0..count).map(|number| &*format!("{number:06}").leak()).collect::<Vec<_>>().leak()
+}
+
+/// Returns the number of rows that fit into one statement.
+pub(super) fn batch_size(dialect: Dialect) -> usize {
+    match dialect {
+        Postgresql => 4096,
+        Mysql | Mariadb => 512,
+        Sqlite => 256,
+        H2 | Mongodb => 1,
+    }
+}
+
+/// Returns names that need two statements, with one name in the second.
+pub(super) fn two_batches(dialect: Dialect) -> &'static [&'static str] {
+    names(batch_size(dialect) + 1)
+}
 
 pub(super) fn value(text: &str) -> Reply {
     Ok(Some(text.to_owned()))
@@ -182,6 +204,9 @@ impl Script {
             Postgresql if sql.contains(UPSERT) => value("700 top"),
             Postgresql if sql.starts_with(PG_LIMIT) => value("77s"),
             Postgresql if sql.contains(PG_STATUS) => value("open"),
+            Mysql | Mariadb if sql.contains("count(*)") => {
+                value(&sql.matches("UNHEX").count().to_string())
+            }
             Mysql | Mariadb if sql.ends_with("NOWAIT") => value(&ID.to_string()),
             Mysql | Mariadb if sql.contains(MYSQL_IN_TRANSACTION) => code(1568),
             Sqlite if sql == "PRAGMA busy_timeout" => value("5000"),

@@ -5,6 +5,7 @@ use super::super::*;
 use super::script::*;
 
 const SQL_DIALECTS: [Dialect; 3] = [Postgresql, Mysql, Sqlite];
+const OWN_ROWS: &str = "count(*)";
 const LAST_WRITER: &str = "FROM fencelock_fence WHERE name";
 
 fn fenced(dialect: Dialect, names: &'static [&'static str]) -> Script {
@@ -101,9 +102,9 @@ fn g11_without_a_savepoint_mysql_finds_a_rollback_or_a_later_holder_in_any_row()
         for second_row in [other_attempt.clone(), Ok(None), locked] {
             for start in [Start::Own, Start::Joined] {
                 let mut script = Script::new(dialect);
-                script.names = &["x", "y"];
+                script.names = two_batches(dialect);
                 script.write(start).unwrap();
-                script.on(LAST_WRITER, own_row(Mysql)).on(LAST_WRITER, second_row.clone());
+                script.on(LAST_WRITER, second_row.clone());
                 assert_ended(script.verify(false));
             }
         }
@@ -114,10 +115,17 @@ fn g11_without_a_savepoint_mysql_finds_a_rollback_or_a_later_holder_in_any_row()
 fn g11_a_commit_inside_fails_if_another_holder_has_come_to_any_name() {
     for dialect in SQL_DIALECTS {
         for second_row in [value("60"), Ok(None), state("55P03")] {
-            let mut script = fenced(dialect, &["x", "y"]);
-            script.end("committed").on(LAST_WRITER, own_row(dialect)).on(LAST_WRITER, second_row);
+            let mut script = fenced(dialect, two_batches(dialect));
+            let all = value(&batch_size(dialect).to_string());
+            script.end("committed").on(OWN_ROWS, all).on(LAST_WRITER, second_row);
             assert_ended(script.verify(true));
+            assert!(script.log.last().unwrap().sql().contains(LAST_WRITER));
         }
+        let verify = |own_rows| {
+            fenced(dialect, &["x", "y"]).end("committed").on(OWN_ROWS, own_rows).verify(true)
+        };
+        assert_eq!(verify(value("2")).unwrap(), Action::Done);
+        assert_ended(verify(value("1")));
     }
     assert_ended(fenced(Mongodb, &["x"]).reject().verify(false));
 }

@@ -211,8 +211,34 @@ fn a_valid_lease_evicts_a_lower_token_after_a_second_and_nothing_else_does() {
 fn the_eviction_concerns_the_name_that_is_blocked() {
     let mut script = Script::for_lock(Postgresql, EVICT);
     script.names = &["x", "y"];
-    script.on(UPSERT, value("700 top")).block_by(1_000, 40).enter(Start::Own).unwrap();
+    script.on(PG_FIRST_HELD, value("1")).block_by(1_000, 40).enter(Start::Own).unwrap();
     assert_eq!(script.ran(PG_EVICT)[0].values(), ["y", "50"]);
+
+    let mut script = Script::for_lock(Postgresql, EVICT);
+    script.names = two_batches(Postgresql);
+    script.on(UPSERT, value("700 top")).block_by(1_000, 40).enter(Start::Own).unwrap();
+    assert_eq!(script.ran(PG_EVICT)[0].values(), ["004096", "50"]);
+}
+
+#[test]
+fn mysql_evicts_the_open_writer_of_a_batch_unless_its_session_is_truncated() {
+    for (dirty, sessions) in [(",30 7 a,40 91 b", &["91"][..]), (",30 7 a,40 9", &[])] {
+        let mut script = Script::for_lock(Mysql, EVICT);
+        script.names = &["x", "y", "z"];
+        script.on(MYSQL_WRITERS, value(dirty)).on(MYSQL_WRITERS, value(",30 7 a,30 8 a"));
+        assert_eq!(script.block(1_000).enter(Start::Own).unwrap(), Action::Done);
+        let killed: Vec<_> = script.ran("KILL").into_iter().flat_map(Statement::values).collect();
+        assert_eq!(killed, sessions);
+    }
+}
+
+#[test]
+fn a_batch_that_outlasts_the_statement_timeout_is_halved() {
+    let mut script = Script::new(Postgresql);
+    script.names = &["w", "x", "y", "z"];
+    assert_eq!(script.on_write(100, state("57014")).enter(Start::Own).unwrap(), Action::Done);
+    let batches: Vec<_> = script.ran(UPSERT).iter().map(|write| &write.values()[1]).collect();
+    assert_eq!(batches, [r#"{"w","x","y","z"}"#, r#"{"w","x"}"#, r#"{"y","z"}"#]);
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! The start of a transaction: its checks, and its retries after a failure.
 
+use std::collections::BTreeSet;
+
 use super::super::Dialect::{Mariadb, Mongodb, Mysql, Postgresql, Sqlite};
 use super::super::*;
 use super::script::*;
@@ -8,16 +10,49 @@ const CHECKED: [Start; 2] = [Start::Unverified, Start::Joined];
 
 #[test]
 fn g11_each_name_is_fenced_in_order() {
-    for (dialect, keys) in [(Postgresql, ["x", "y"]), (Mysql, ["78", "79"]), (Sqlite, ["x", "y"])] {
+    for (dialect, keys) in [
+        (Postgresql, &[r#"{"x","y"}"#, "{50,50}"][..]),
+        (Mysql, &["78", "50", "79", "50"]),
+        (Sqlite, &["x", "50", "y", "50"]),
+    ] {
         for start in STARTS {
             let mut script = Script::new(dialect);
             script.names = &["x", "y"];
             assert_eq!(script.write(start).unwrap(), Action::Done);
-            let written: Vec<_> = script.ran(UPSERT).iter().map(|it| &it.values()[..2]).collect();
+            let values = script.ran(UPSERT).into_iter().flat_map(Statement::values);
+            let written: Vec<_> = values.filter(|value| keys.contains(&value.as_str())).collect();
             // MySQL first locks all rows if it has to check the snapshot.
             let passes = if dialect == Mysql && start != Start::Own { 2 } else { 1 };
-            assert_eq!(written, keys.map(|key| [key, "50"]).repeat(passes));
+            assert_eq!(written, keys.repeat(passes));
         }
+    }
+}
+
+#[test]
+fn a_full_batch_needs_the_round_trips_of_one_name() {
+    for dialect in [Postgresql, Mysql, Mariadb, Sqlite] {
+        for start in STARTS {
+            let [one, all] = [1, batch_size(dialect)].map(|count| {
+                let mut script = Script::for_lock(dialect, timeout(5_000));
+                script.names = names(count);
+                script.write(start).and_then(|_| script.verify(false)).unwrap();
+                script.log.len()
+            });
+            assert_eq!(one, all, "{dialect:?} {start:?}");
+        }
+    }
+}
+
+#[test]
+fn all_numbers_of_names_share_a_few_statement_texts() {
+    for (dialect, expected) in [(Postgresql, 2), (Mysql, 7), (Sqlite, 7)] {
+        let (mut script, all) = (Script::new(dialect), names(64));
+        for count in 1..=all.len() {
+            script.names = &all[..count];
+            script.write(Start::Own).unwrap();
+        }
+        let texts: BTreeSet<_> = script.ran(UPSERT).into_iter().map(Statement::sql).collect();
+        assert_eq!(texts.len(), expected, "{dialect:?}");
     }
 }
 
@@ -48,7 +83,7 @@ fn g11_one_rejected_name_rejects_the_transaction() {
         let accepted = if dialect == Postgresql { "700 top" } else { "50" };
         for is_first in [true, false] {
             let mut script = Script::new(dialect);
-            script.names = &["x", "y"];
+            script.names = two_batches(dialect);
             if !is_first {
                 script.on_write(0, value(accepted));
             }
@@ -220,9 +255,9 @@ fn g11_mysql_compares_the_row_with_the_snapshot_of_a_transaction_that_may_have_o
 #[test]
 fn g11_mysql_begins_no_snapshot_before_it_has_all_rows() {
     let mut script = Script::new(Mysql);
-    script.names = &["x", "y"];
+    script.names = two_batches(Mysql);
     script.write(Start::Unverified).unwrap();
-    let before_read = script.log.iter().take_while(|next| !next.sql().contains(MYSQL_WRITER));
+    let before_read = script.log.iter().take_while(|next| !next.sql().contains("AS fencelock"));
     assert_eq!(before_read.filter(|next| next.sql().contains(UPSERT)).count(), 2);
 }
 
