@@ -1,7 +1,7 @@
 //! The statements for several rows at once.
 //!
-//! A write takes its rows in the order of the attempt, and never in that of a collation, so it can't
-//! deadlock with a holder that writes them one by one. A single row gets the statement of
+//! A write takes its rows in the order of the attempt, and never in that of a collation, so it
+//! can't deadlock with a holder that writes them one by one. A single row gets the statement of
 //! [`sql`], which the database plans faster.
 
 use std::iter::repeat;
