@@ -11,6 +11,7 @@ use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio_util::task::TaskTracker;
 
 use super::client_inner::{ClientInner, ClientRef};
+use super::release::closed_for_a_while;
 use super::withdrawal::withdraw_all;
 use crate::backend::{Backend, ReplyFuture};
 use crate::error::{Error, Result};
@@ -23,9 +24,9 @@ use crate::protocol::waiter::Grant;
 use crate::runtime::clock::{Instant, with_timeout};
 use crate::token::Token;
 
-/// For each name of its lock, an acquire may ask for this many followers in vain. So its work stays
-/// linear, however many names are busy.
-const MISSES_PER_NAME: usize = 4;
+/// An acquire may ask for this many followers in vain for each name of its lock, and again for each
+/// name that it has taken. So its work stays linear, however many names are busy.
+const MISSES_PER_NAME: usize = 3;
 /// The most followers that are asked for in separate requests at the same time.
 const MAX_SEPARATE_FOLLOWERS: usize = 64;
 
@@ -34,8 +35,9 @@ pub(super) struct Followers {
     client: ClientRef,
     names: std::vec::IntoIter<Name>,
     misses_left: usize,
-    /// True until the current name's first request is sent.
+    /// True if the next request is a name's first one, and that name isn't known to be busy.
     may_send: bool,
+    has_missed_reply: bool,
     sent: Option<Sent>,
     withdrawals: TaskTracker,
 }
@@ -54,7 +56,8 @@ impl Followers {
             client: ClientRef::new(client.clone()),
             names: Vec::from(names).into_iter(),
             misses_left: names.len() * MISSES_PER_NAME,
-            may_send: false,
+            may_send: true,
+            has_missed_reply: false,
             sent: None,
             withdrawals: TaskTracker::new(),
         }
@@ -62,7 +65,6 @@ impl Followers {
 
     /// Returns the next name that the acquire doesn't hold.
     pub(super) fn next_name(&mut self) -> Option<Name> {
-        self.may_send = true;
         self.names.next()
     }
 
@@ -73,13 +75,14 @@ impl Followers {
         mode: AcquireMode,
     ) -> ReplyFuture<AcquireReply> {
         let backend = self.client.backend.clone();
-        if !std::mem::take(&mut self.may_send) {
+        if !std::mem::take(&mut self.may_send) || self.has_missed_reply {
             return backend.acquire(waiter, mode);
         }
         let next = self.names.as_slice();
         let together = backend.max_followers(waiter, next);
         // Two tries with separate requests could each get a part of the names, and both would fail.
-        let is_separate = together == 0 && mode == AcquireMode::Enqueue && backend.has_shards();
+        let is_separate =
+            together == 0 && mode == AcquireMode::Enqueue && backend.asks_separately();
         let most = if is_separate { MAX_SEPARATE_FOLLOWERS } else { together };
         let next = &next[..next.len().min(most).min(self.misses_left)];
         // A follower must not pass the callers that wait in this client.
@@ -115,16 +118,18 @@ impl Followers {
     /// If their reply is missing, or has used up half their ttl, the caller must
     /// [`roll_back`](Self::roll_back) the followers instead.
     pub(super) fn take_granted(&mut self) -> Option<Vec<(Arc<LockRequest>, Grant)>> {
+        (self.may_send, self.misses_left) = (true, self.misses_left + MISSES_PER_NAME);
         let Some(Sent { requests, at: sent, reply }) = &mut self.sent else {
             return Some(Vec::new());
         };
         let (sent, ttl) = (*sent, requests[0].ttl);
         let is_timely = sent.until(Instant::now()) <= ttl / 2;
         let Some(grants) = is_timely.then(|| reply.try_recv().ok()).flatten() else {
-            self.misses_left = 0;
+            self.has_missed_reply = true;
             return None;
         };
-        self.misses_left += grants.len();
+        self.may_send = grants.len() == requests.len();
+        self.misses_left += grants.len() * (1 + MISSES_PER_NAME);
         self.names.by_ref().take(grants.len()).for_each(drop);
         let grant = |(token, validity): (Token, Validity)| Grant {
             token,
@@ -143,18 +148,22 @@ impl Followers {
         if granted == Ok(0) || self.client.is_forked() {
             return;
         }
-        let client = self.client.clone();
-        self.client.spawn_cleanup(self.withdrawals.track_future(async move {
+        let (client, first_round) = (self.client.clone(), self.withdrawals.token());
+        self.client.spawn_cleanup(async move {
             let granted = match granted {
-                Err(TryRecvError::Empty) => reply.await.map(|grants| grants.len()).ok(),
+                Err(TryRecvError::Empty) => tokio::select! {
+                    biased;
+                    grants = reply => grants.ok().map(|grants| grants.len()),
+                    () = closed_for_a_while(&client) => None,
+                },
                 granted => granted.ok(),
             };
             let in_doubt = &requests[..granted.unwrap_or(requests.len())];
-            withdraw_all(&client, in_doubt, granted.is_none()).await
-        }));
+            withdraw_all(&client, in_doubt, granted.is_none(), first_round).await
+        });
     }
 
-    /// Gives the followers back, and waits up to `timeout` until their names are free.
+    /// Gives the followers back, and waits up to `timeout` for the backend's first replies.
     pub(super) async fn roll_back(&mut self, timeout: Duration) {
         self.give_back();
         self.withdrawals.close();

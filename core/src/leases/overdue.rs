@@ -3,6 +3,7 @@
 //! A frozen server runs an unanswered acquire when it continues, however late that is. The lock
 //! would then have no holder, but block everyone for a whole ttl.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use tokio::sync::Semaphore;
@@ -37,19 +38,20 @@ impl OverdueLimits {
 /// delays no close or exit.
 pub(super) fn keep_withdrawing(
     client: &ClientInner,
-    mut waiters: Vec<Arc<LockRequest>>,
+    mut waiters: VecDeque<Arc<LockRequest>>,
     tombstone: bool,
 ) {
     let Ok(room) = client.overdue.room.clone().try_acquire_owned() else { return };
     let (active, backend) = (client.overdue.active.clone(), client.backend.clone());
     let (timeout, closing) = (client.settings.late_reply_timeout(), client.closing.clone());
     let withdraw = async move {
-        while let Some(waiter) = waiters.last()
+        while let Some(waiter) = waiters.pop_front()
             && let Ok(_turn) = active.acquire().await
         {
-            match reply_within(timeout, "", backend.release(waiter, None, tombstone)).await {
-                Err(error) if error.is_transient() => sleep(MAX_BACKOFF).await,
-                _ => drop(waiters.pop()),
+            let reply = reply_within(timeout, "", backend.release(&waiter, None, tombstone)).await;
+            if reply.is_err_and(|error| error.is_transient()) {
+                waiters.push_back(waiter);
+                sleep(MAX_BACKOFF).await;
             }
         }
         drop(room);

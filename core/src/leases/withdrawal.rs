@@ -12,7 +12,7 @@ use super::local_queues::QueueEntry;
 use super::overdue::keep_withdrawing;
 use super::release::{SpawnOnDrop, closed_for_a_while};
 use super::retry::Retry;
-use crate::backend::ReplyFuture;
+use crate::backend::{ReplyFuture, reply_within};
 use crate::error::{Error, Result};
 use crate::protocol::messages::{AcquireReply, LockRequest, ReleaseReply};
 use crate::protocol::timing::RETRY_TIME;
@@ -74,7 +74,7 @@ impl Withdrawal {
             let reply = send_withdrawal(&client, &waiter, tombstone, timeout).await;
             client.registry.unregister(waiter.owner);
             if reply.as_ref().is_err_and(Error::is_transient) {
-                keep_withdrawing(&client, vec![waiter], tombstone);
+                keep_withdrawing(&client, [waiter].into(), tombstone);
             }
             reply
         };
@@ -90,26 +90,41 @@ impl Withdrawal {
     }
 }
 
-/// Withdraws the followers of one request. The first goes ahead, so that an outage costs no more
-/// requests than one waiter does.
+/// Withdraws the followers of one request. `first_round` is dropped once each has had an attempt.
+///
+/// Between two rounds, only one of them is retried, so that an outage costs few requests.
 pub(super) async fn withdraw_all(
     client: &ClientInner,
     waiters: &[Arc<LockRequest>],
     tombstone: bool,
+    first_round: impl Send,
 ) -> Result<ReleaseReply> {
     let timeout = client.settings.retry_interval();
-    let withdraw = |waiter| send_withdrawal(client, waiter, tombstone, timeout);
-    let Some((first, others)) = waiters.split_first() else { return Ok(ReleaseReply::Released) };
-    let is_outage = |reply: &Result<_>| reply.as_ref().is_err_and(Error::is_transient);
-    let mut reply = withdraw(first).await;
-    if !is_outage(&reply) {
-        let replies = join_all(others.iter().map(withdraw)).await;
-        reply = replies.into_iter().find(is_outage).unwrap_or(reply);
+    let mut left = withdraw_once(client, waiters, tombstone).await;
+    drop(first_round);
+    while let Some((first, others)) = left.split_first() {
+        let reply = send_withdrawal(client, first, tombstone, timeout).await;
+        if reply.as_ref().is_err_and(Error::is_transient) {
+            keep_withdrawing(client, left.into(), tombstone);
+            return reply;
+        }
+        left = withdraw_once(client, others, tombstone).await;
     }
-    if is_outage(&reply) {
-        keep_withdrawing(client, waiters.to_vec(), tombstone);
-    }
-    reply
+    Ok(ReleaseReply::Released)
+}
+
+/// Sends one request for each waiter, and returns the waiters that need another.
+async fn withdraw_once(
+    client: &ClientInner,
+    waiters: &[Arc<LockRequest>],
+    tombstone: bool,
+) -> Vec<Arc<LockRequest>> {
+    let timeout = client.settings.retry_interval();
+    let send = |it| reply_within(timeout, "", client.backend.release(it, None, tombstone));
+    let replies = join_all(waiters.iter().map(send)).await;
+    let failed =
+        waiters.iter().zip(replies).filter(|it| it.1.as_ref().is_err_and(Error::is_transient));
+    failed.map(|(waiter, _)| waiter.clone()).collect()
 }
 
 async fn send_withdrawal(

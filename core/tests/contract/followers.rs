@@ -61,15 +61,19 @@ async fn g5_a_busy_name_keeps_the_later_ones_free(fixture: Fixture) {
 
 async fn g4_one_of_two_tries_wins_if_their_names_overlap(fixture: Fixture) {
     let clients = [fixture.client().await, fixture.client().await];
-    for round in 0..6 {
+    // Later rounds repeat the names, whose contention a client may remember.
+    for round in 0..12 {
         let cart = |index: usize| {
             let names = (0..6).filter(|number| round % 2 == 0 || *number != index);
-            clients[index].lock_all(names.map(|number| format!("{round}/{number}"))).unwrap()
+            clients[index].lock_all(names.map(|number| format!("{}/{number}", round % 2))).unwrap()
         };
         let (first, second) = (cart(0), cart(1));
         let (first, second) = tokio::join!(first.try_acquire(), second.try_acquire());
         let winners = [first, second].map(|tried| unless_taken(tried).unwrap());
         assert_eq!(winners.iter().flatten().count(), 1, "round {round}");
+        join_all(winners.iter().flatten().map(|lease| lease.release())).await;
+        wait_until("the loser's names", || async { held_names(&clients[0]).await.is_empty() })
+            .await;
     }
 }
 

@@ -57,7 +57,7 @@ impl ZooKeeperInner {
         self.sessions.runtime().spawn(async move {
             let creations = match session.heartbeat().await {
                 Ok(heartbeat) => tokio::select! {
-                    creations = inner.create_free_nodes(&heartbeat, &all) => creations,
+                    creations = inner.create_free_nodes(&heartbeat, &all, mode) => creations,
                     () = heartbeat.wait_until_stopped() => unknown(all.len()),
                 },
                 Err(_) => Vec::new(),
@@ -76,9 +76,9 @@ impl ZooKeeperInner {
         &self,
         nodes: &[Arc<LockNode>],
     ) -> Result<(AcquireReply, FollowerGrants)> {
-        let reply = self.wait_for_acquire_reply(&nodes[0]).await?;
+        let reply = self.wait_for_acquire_reply(&nodes[0]).await;
         let mut grants = Vec::new();
-        if matches!(reply, AcquireReply::Granted(..)) {
+        if matches!(reply, Ok(AcquireReply::Granted(..))) {
             while let Some(node) = nodes.get(1 + grants.len())
                 && let Ok(AcquireReply::Granted(token, validity)) =
                     self.wait_for_acquire_reply(node).await
@@ -92,7 +92,7 @@ impl ZooKeeperInner {
             node.release_result().await.map_err(|error| self.ensemble.translate_error(&error))?;
             self.untrack_node(node);
         }
-        Ok((reply, grants))
+        Ok((reply?, grants))
     }
 
     /// Creates the nodes up to the first lock that has no room. The later nodes get no result.
@@ -100,9 +100,11 @@ impl ZooKeeperInner {
         &self,
         heartbeat: &Heartbeat,
         nodes: &[Arc<LockNode>],
+        mode: AcquireMode,
     ) -> Vec<Creation> {
-        // The listing would only delay a waiter that has to queue.
-        if heartbeat.expects_contention(&nodes[0].directory) {
+        // The listing would only delay a waiter that has to queue. But a try that goes name by name
+        // could collide with a rival's transaction, and then both would fail.
+        if mode != AcquireMode::Try && heartbeat.expects_contention(&nodes[0].directory) {
             return Vec::new();
         }
         let session = &heartbeat.session;

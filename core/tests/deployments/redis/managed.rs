@@ -171,9 +171,8 @@ async fn g1_each_name_of_a_lock_is_stored_on_its_own_server_behind_a_sharding_pr
             }
             Some(words)
         });
-        let (client, rival) =
-            tokio::join!(Client::connect(&proxy.url()), Client::connect(&proxy.url()));
-        let (client, rival) = (client.unwrap(), rival.unwrap());
+        let connect = async || Client::connect(&proxy.url()).await.unwrap();
+        let (client, rival) = (connect().await, connect().await);
         let names = Vec::from_iter((0..10).map(|number| format!("name {number}")));
         let lease = client.lock_all(&names).unwrap().try_acquire().await.unwrap();
         for name in &names {

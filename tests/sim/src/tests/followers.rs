@@ -175,3 +175,33 @@ fn a_follower_is_passed_on_within_its_client() {
         assert_eq!(successor.token().get(), token.get() + 1);
     });
 }
+
+#[test]
+fn g7_a_close_withdraws_the_followers_of_a_slow_server_at_once() {
+    run(async |world, client, _| {
+        delay_replies(SECOND * 5);
+        assert!(cancel_after(SECOND / 5, cart(&client, 10).acquire()).await.is_none());
+        assert_eq!(stored_locks(world), 10);
+        cancel_after(SECOND / 2, client.close()).await;
+        assert_eq!(stored_locks(world), 0);
+    });
+}
+
+#[test]
+fn early_busy_names_leave_the_later_ones_their_shared_requests() {
+    run(async |_, client, rival| {
+        let (names, mut leases) = (names(50), Vec::new());
+        for name in names.iter().take(20).step_by(2) {
+            leases.push(rival.lock(name).unwrap().acquire().await.unwrap());
+        }
+        let lock = cart(&client, 50);
+        let mut acquire = Box::pin(lock.acquire());
+        for lease in leases {
+            assert!(cancel_after(SECOND, &mut acquire).await.is_none());
+            lease.release().await.unwrap();
+        }
+        delay_replies(LAG);
+        let (trips, _lease) = round_trips(acquire).await;
+        assert!(trips <= 5, "{trips} round trips");
+    });
+}

@@ -210,6 +210,10 @@ async fn g7_a_follower_that_could_not_be_released_is_never_created() {
     let cart = cart();
     assert_eq!(take(&fixture.zookeeper, &cart).await.len(), 1);
     assert_eq!(fixture.node_counts(&cart).await, [1, 0, 0, 0]);
+    // If the waiter itself is rejected, the client forgets its followers too.
+    let tracked = fixture.zookeeper.inner.nodes().len();
+    send(&fixture.zookeeper, &self::cart()[1..].to_vec(), AcquireMode::Try).await.unwrap_err();
+    assert_eq!(fixture.zookeeper.inner.nodes().len(), tracked);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
