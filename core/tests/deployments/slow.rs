@@ -255,3 +255,20 @@ async fn a_lease_on_mongodb_survives_silence_for_half_its_ttl() {
     let checks = [ms(6_000), TTL].map(|ttl| tokio::spawn(check(ttl)));
     try_join_all(checks).await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g8_a_reply_of_mongodb_that_is_cut_off_counts_as_lost() {
+    let (_set, proxy, url) = mongodb_behind_proxy();
+    let client = Client::connect(&url).await.unwrap();
+    let lock = lock(&client, "a", TTL);
+    for bytes in [10, 18, 23, 40, 120] {
+        lock.acquire().await.unwrap().release().await.unwrap();
+        proxy.inject(Direction::Replies, Fault::CloseAfterBytes(bytes));
+        let heal = async {
+            sleep(ms(300)).await;
+            proxy.heal();
+        };
+        let (lease, ()) = tokio::join!(lock.acquire_timeout(TTL), heal);
+        lease.unwrap().release().await.unwrap();
+    }
+}
