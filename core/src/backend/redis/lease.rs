@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use redis::Cmd;
+use redis::{Cmd, Value};
 
 use super::error::RequestError;
 use super::replies::{self, AcquireScriptReply, parse_acquire_reply};
@@ -181,6 +181,25 @@ impl RedisInner {
         let reply = replies::parse_release_reply(&reply.value)
             .ok_or_else(|| self.server.unexpected_reply_error("a release"))?;
         Ok(waiter.history.judge_release(reply))
+    }
+
+    pub(super) async fn release_batch(&self, leases: &[(Arc<LockRequest>, Token)]) -> Result<bool> {
+        let keys = Vec::from_iter(leases.iter().map(|(waiter, _)| self.prefix.keys(&waiter.name)));
+        let mut call = scripts::RELEASE_BATCH.call(3 * keys.len());
+        keys.iter().for_each(|keys| _ = call.arg(&keys.lock));
+        keys.iter().for_each(|keys| _ = call.arg(keys.queue()));
+        keys.iter().for_each(|keys| _ = call.arg(keys.record()));
+        for (waiter, _) in leases {
+            call.arg(owner_value::owner_value(waiter, self.client));
+        }
+        let replica_wait = self.follows_sentinels().then_some(ReplicaWait::NoFailover);
+        let reply = self.send(self.runner(&scripts::RELEASE_BATCH, replica_wait), &call, 0).await?;
+        if reply.value == Value::Int(0) {
+            return Ok(false);
+        }
+        // A single release knows what to do about a primary that is in doubt.
+        reply.acknowledged.map_err(|error| self.server.translate_error(&error))?;
+        Ok(reply.value == Value::Int(1))
     }
 
     /// Repeats a release once the sentinels would have named a new primary.

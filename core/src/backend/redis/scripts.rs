@@ -36,6 +36,7 @@ pub(crate) static RELEASE: ForkSafeLazy<Script> = script!(
     "lua/queue.lua",
     "lua/release.lua"
 );
+pub(crate) static RELEASE_BATCH: ForkSafeLazy<Script> = script!("lua/release_batch.lua");
 pub(crate) static RENEW: ForkSafeLazy<Script> = script!("lua/renew.lua");
 pub(crate) static RESTORE: ForkSafeLazy<Script> =
     script!("lua/common.lua", "lua/queue.lua", "lua/info.lua", "lua/restore.lua");

@@ -173,11 +173,12 @@ async fn g1_each_name_of_a_lock_is_stored_on_its_own_server_behind_a_sharding_pr
         });
         let connect = async || Client::connect(&proxy.url()).await.unwrap();
         let (client, rival) = (connect().await, connect().await);
-        let names = Vec::from_iter((0..10).map(|number| format!("name {number}")));
+        let names = Vec::from_iter((0..20).map(|number| format!("name {number}")));
         let lease = client.lock_all(&names).unwrap().try_acquire().await.unwrap();
         for name in &names {
             assert!(is_taken(rival.lock(name).unwrap().try_acquire().await), "{name}");
         }
         lease.release().await.unwrap();
+        rival.lock_all(&names).unwrap().try_acquire().await.unwrap().release().await.unwrap();
     }
 }

@@ -32,6 +32,7 @@ async fn round_trips<T>(work: impl Future<Output = fencelock::Result<T>>) -> (u3
 fn free_names_share_their_round_trips() {
     run(async |world, client, _| {
         network::with_link(Process::current(), 0, |link| link.set_delay(Duration::ZERO));
+        cart(&client, 20).acquire().await.unwrap().release().await.unwrap();
         delay_replies(LAG);
         let plain = LockOptions::new;
         for (count, options, expected) in [
@@ -203,5 +204,38 @@ fn early_busy_names_leave_the_later_ones_their_shared_requests() {
         delay_replies(LAG);
         let (trips, _lease) = round_trips(acquire).await;
         assert!(trips <= 5, "{trips} round trips");
+    });
+}
+
+#[test]
+fn g8_one_script_releases_many_names_even_if_its_reply_is_lost() {
+    run(async |world, client, rival| {
+        let lock = cart(&client, 50);
+        lock.acquire().await.unwrap().release().await.unwrap();
+        let (lease, before) = (lock.acquire().await.unwrap(), world.servers().script_count);
+        delay_replies(LAG);
+        let lose_reply = async {
+            sleep(LAG / 2).await;
+            assert_eq!((stored_locks(world), world.servers().script_count - before), (0, 1));
+            connections().iter().for_each(|it| it.lose_all_and_close_at(now()));
+            delay_replies(Duration::ZERO);
+            rival.lock("n0007").unwrap().acquire().await.unwrap()
+        };
+        join(lease.release(), lose_reply).await.0.unwrap();
+    });
+}
+
+#[test]
+fn g2_the_release_of_many_names_finds_a_grant_that_the_server_has_undone() {
+    run(async |world, client, rival| {
+        cart(&client, 50).acquire().await.unwrap().release().await.unwrap();
+        let older = world.servers().nodes[0].redis.data.clone();
+        let lease = cart(&client, 50).acquire().await.unwrap();
+        let undone = older.into_iter().filter(|(key, _)| key.ends_with("n0007"));
+        world.servers().nodes[0].redis.data.extend(undone);
+        world.servers().nodes[0].redis.data.remove("fencelock:n0007");
+        let _rival = rival.lock("n0007").unwrap().try_acquire().await.unwrap();
+        assert_eq!(lease.release().await.unwrap_err().kind(), ErrorKind::Lost);
+        assert_eq!(stored_locks(world), 1);
     });
 }
