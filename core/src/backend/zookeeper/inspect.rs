@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
-use futures_util::{StreamExt, TryFutureExt, TryStreamExt, stream};
+use futures_util::TryFutureExt;
+use futures_util::future::{join_all, try_join};
 
 use super::ZooKeeperInner;
 use super::error::RequestError;
@@ -12,7 +12,7 @@ use super::heartbeat::Heartbeat;
 use super::layout::{NodeData, parse_limit};
 use super::pool::SessionRef;
 use super::sequence::{holder_count, sorted_waiters};
-use super::session::NodeStat;
+use super::session::{MAX_PATHS, NodeStat};
 use crate::backend::reply_within;
 use crate::diagnostics::info::{HolderInfo, LockInfo, LockState, WaiterInfo};
 use crate::error::{Error, Result};
@@ -23,8 +23,6 @@ use crate::token::Token;
 
 /// The maximum number of waiters shown for one lock.
 const MAX_SHOWN_WAITERS: usize = 1000;
-/// The maximum number of locks that are read at the same time.
-const MAX_CONCURRENT_READS: usize = 100;
 /// The name prefix of a temporary node whose creation time reveals the ZooKeeper leader's clock.
 const CLOCK_NODE_PREFIX: &str = "~fl-clock-";
 
@@ -41,9 +39,8 @@ impl ZooKeeperInner {
         let directory = &directory;
         let read = |session: SessionRef| async move {
             let heartbeat = session.heartbeat().await?;
-            sync_with_leader(&heartbeat, directory).await?;
             let waiters = read_waiters(&heartbeat, directory).await?;
-            let now = self.leader_time_ms(&heartbeat, &waiters).await;
+            let now = self.leader_time_ms(&heartbeat, waiters.len()).await;
             Ok(lock_info(name, waiters, now))
         };
         let ttl = LockOptions::default().ttl;
@@ -73,23 +70,22 @@ impl ZooKeeperInner {
         let children =
             reply_within(self.request_timeout, &self.ensemble, children.map_err(translate_error))
                 .await?;
-        let read_lock = |name: Name| async move {
+        let locks = Vec::from_iter(children.iter().filter_map(|child| {
+            let name = unescape(child)?;
             // Skip ZooKeeper's reserved node `/zookeeper`, which isn't a lock.
-            let Ok(directory) = self.layout.root.directory(&name) else { return Ok(None) };
-            let waiters = read_waiters(heartbeat, &directory).await.map_err(translate_error)?;
-            if waiters.is_empty() {
-                return Ok(None);
-            }
-            let now = self.leader_time_ms(heartbeat, &waiters).await;
-            Ok(Some(lock_info(&name, waiters, now)))
-        };
-        let names: Vec<Name> = children.iter().map(String::as_str).filter_map(unescape).collect();
-        let mut reads = stream::iter(names).map(read_lock).buffered(MAX_CONCURRENT_READS);
+            Some((self.layout.root.directory(&name).ok()?, name))
+        }));
         let mut infos = Vec::new();
-        while let Some(info) =
-            reply_within(self.request_timeout, &self.ensemble, reads.try_next()).await?
-        {
-            infos.extend(info);
+        for locks in locks.chunks(MAX_PATHS) {
+            let directories = Vec::from_iter(locks.iter().map(|(path, _)| path.clone()));
+            let read = async {
+                let queues = read_queues(heartbeat, &directories).await.map_err(translate_error)?;
+                let longest = queues.iter().map(Vec::len).max().unwrap_or(0);
+                Ok((queues, self.leader_time_ms(heartbeat, longest).await))
+            };
+            let (queues, now) = reply_within(self.request_timeout, &self.ensemble, read).await?;
+            let used = locks.iter().zip(queues).filter(|(_, waiters)| !waiters.is_empty());
+            infos.extend(used.map(|((_, name), waiters)| lock_info(name, waiters, now)));
         }
         Ok(infos)
     }
@@ -141,7 +137,6 @@ impl ZooKeeperInner {
         let session = self.sessions.get_any_connected(LockOptions::default().ttl);
         let delete = async {
             let heartbeat = session.heartbeat().await?;
-            sync_with_leader(&heartbeat, &directory).await?;
             let nodes = read_waiters(&heartbeat, &directory).await?;
             let names: Vec<_> = nodes.iter().map(|node| node.name.clone()).collect();
             let is_target =
@@ -161,8 +156,8 @@ impl ZooKeeperInner {
     /// Estimates the ZooKeeper leader's time in Unix milliseconds, for displaying waiting times. If
     /// the lock may have a queue and the session hasn't read the leader's clock yet, creates a
     /// temporary node to read it. Falls back to the local clock.
-    async fn leader_time_ms(&self, heartbeat: &Heartbeat, waiters: &[ChildNode]) -> i64 {
-        let is_needed = waiters.len() > 1;
+    async fn leader_time_ms(&self, heartbeat: &Heartbeat, node_count: usize) -> i64 {
+        let is_needed = node_count > 1;
         if is_needed && heartbeat.leader_time_ms().is_none() {
             let prefix = self.layout.root.child_path(CLOCK_NODE_PREFIX);
             let sent = crate::runtime::clock::Instant::now();
@@ -185,22 +180,41 @@ async fn sync_with_leader(heartbeat: &Heartbeat, path: &str) -> Result<(), Reque
     heartbeat.session.sync(path).await
 }
 
-/// Returns a lock's holders and waiters in queue order. Skips nodes that are deleted during the
-/// call.
+/// Reads one lock's queue after a [sync](sync_with_leader). The listing needn't wait for the sync's
+/// reply, because a server handles a session's requests in order.
 async fn read_waiters(
     heartbeat: &Heartbeat,
     directory: &str,
 ) -> Result<Vec<ChildNode>, RequestError> {
-    let children = match heartbeat.session.list(directory).await {
-        Err(RequestError::NoNode) => return Ok(Vec::new()),
-        children => children?,
-    };
-    let names: Vec<String> = sorted_waiters(children).into_iter().take(MAX_SHOWN_WAITERS).collect();
-    let paths: Vec<String> = names.iter().map(|name| format!("{directory}/{name}")).collect();
-    // Each call sends its request at once. `join_all` only waits for the replies.
-    let reads: Vec<_> = paths.iter().map(|path| heartbeat.session.read(path)).collect();
-    let mut waiters = Vec::new();
-    for (name, read) in names.into_iter().zip(join_all(reads).await) {
+    heartbeat.session.wait_until_connected().await?;
+    let (synced, directories) = (heartbeat.session.sync(directory), [directory.to_owned()]);
+    let ((), mut queues) = try_join(synced, read_queues(heartbeat, &directories)).await?;
+    Ok(queues.remove(0))
+}
+
+/// Returns each lock's holders and waiters in queue order. Skips nodes that are deleted during the
+/// call.
+async fn read_queues(
+    heartbeat: &Heartbeat,
+    directories: &[String],
+) -> Result<Vec<Vec<ChildNode>>, RequestError> {
+    let session = &heartbeat.session;
+    let list = |part| session.list_all(part, None).map_ok(|(listings, _)| listings);
+    let listings = session.in_parts(directories, list).await?;
+    let (mut names, mut paths) = (Vec::new(), Vec::new());
+    for (index, (directory, children)) in directories.iter().zip(listings).enumerate() {
+        let children = match children {
+            Err(RequestError::NoNode) => continue,
+            children => children?,
+        };
+        for name in sorted_waiters(children).into_iter().take(MAX_SHOWN_WAITERS) {
+            paths.push(format!("{directory}/{name}"));
+            names.push((index, name));
+        }
+    }
+    let reads = session.in_parts(&paths, |part| session.read_all(part)).await?;
+    let mut queues = Vec::from_iter(directories.iter().map(|_| Vec::new()));
+    for ((index, name), read) in names.into_iter().zip(reads) {
         let (data, stat) = match read {
             Ok((bytes, stat)) => (NodeData::parse(&bytes), stat),
             Err(RequestError::NoNode) => continue,
@@ -210,9 +224,9 @@ async fn read_waiters(
             }
             Err(error) => return Err(error),
         };
-        waiters.push(ChildNode { name, stat, data });
+        queues[index].push(ChildNode { name, stat, data });
     }
-    Ok(waiters)
+    Ok(queues)
 }
 
 fn lock_info(name: &Name, mut waiters: Vec<ChildNode>, now: i64) -> LockInfo {

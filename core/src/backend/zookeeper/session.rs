@@ -15,6 +15,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use futures_util::future::try_join_all;
 use tokio::sync::watch;
 use zookeeper_client as zk;
 
@@ -50,6 +51,10 @@ const MAX_CONNECTION_TIMEOUT: Duration = Duration::from_secs(2);
 /// each reply. It is at most an eighth of the session timeout, which a lease has left after an
 /// outage of half that timeout.
 const RECONNECTED_TIMEOUT: Duration = Duration::from_millis(3_500);
+/// The most paths in one request, and the most bytes for them: a quarter of the default
+/// `jute.maxbuffer`.
+pub(super) const MAX_PATHS: usize = 500;
+const MAX_PATH_BYTES: usize = 256 << 10;
 
 /// The address, credentials and certificates for new sessions.
 pub(super) struct SessionConfig {
@@ -385,15 +390,56 @@ impl Session {
         Ok(created.collect())
     }
 
+    /// Returns how many of these paths fit into one request. The first always does.
+    pub(super) fn count_fitting<'a>(&self, paths: impl Iterator<Item = &'a str>) -> usize {
+        let (chroot_len, mut bytes) = (self.connection().client.path().len(), 0);
+        let fits = |path: &&str| {
+            bytes += chroot_len + path.len();
+            bytes <= MAX_PATH_BYTES
+        };
+        paths.take(MAX_PATHS).take_while(fits).count().max(1)
+    }
+
+    /// Calls `request` for as few parts of `paths` as possible, and joins the results.
+    pub(super) async fn in_parts<'a, T, F: Future<Output = Result<Vec<T>, RequestError>>>(
+        &self,
+        mut paths: &'a [String],
+        request: impl Fn(&'a [String]) -> F,
+    ) -> Result<Vec<T>, RequestError> {
+        let mut requests = Vec::new();
+        while !paths.is_empty() {
+            let (part, rest) = paths.split_at(self.count_fitting(paths.iter().map(String::as_str)));
+            requests.push(request(part));
+            paths = rest;
+        }
+        Ok(try_join_all(requests).await?.into_iter().flatten().collect())
+    }
+
+    /// Reads the nodes in one request.
+    pub(super) async fn read_all(
+        &self,
+        paths: &[String],
+    ) -> Result<Vec<Result<(Vec<u8>, NodeStat), RequestError>>, RequestError> {
+        let connection = self.connection();
+        let mut multi = connection.client.new_multi_reader();
+        paths.iter().try_for_each(|path| multi.add_get_data(path))?;
+        let reads = multi.commit().await?.into_iter().map(|result| match result {
+            zk::MultiReadResult::Data { data, stat } => Ok((data, stat.into())),
+            zk::MultiReadResult::Error { err } => Err(err.into()),
+            other => Err(RequestError::Unexpected(format!("{other:?}"))),
+        });
+        Ok(reads.collect())
+    }
+
     /// Lists the directories in one request, which also reads the stat of `node` if it exists.
     pub(super) async fn list_all(
         &self,
-        directories: &[&str],
+        directories: &[impl AsRef<str>],
         node: Option<&str>,
     ) -> Result<(Vec<Result<Vec<String>, RequestError>>, Option<NodeStat>), RequestError> {
         let connection = self.connection();
         let mut multi = connection.client.new_multi_reader();
-        directories.iter().try_for_each(|path| multi.add_get_children(path))?;
+        directories.iter().try_for_each(|path| multi.add_get_children(path.as_ref()))?;
         node.map_or(Ok(()), |path| multi.add_get_data(path))?;
         let mut results = multi.commit().await?.into_iter();
         let listings = results.by_ref().take(directories.len()).map(|result| match result {
