@@ -84,7 +84,7 @@ impl BackendKind {
 
     /// Returns true if the backend has [`release_batch`](crate::backend::Backend::release_batch).
     pub(crate) fn has_batch_release(self) -> bool {
-        self == BackendKind::MongoDb
+        matches!(self, BackendKind::MongoDb | BackendKind::ZooKeeper)
     }
 
     /// Returns true if leases are tied to a session that the backend keeps alive.

@@ -38,6 +38,7 @@ use crate::protocol::timing::Validity;
 use crate::token::Token;
 
 mod address;
+mod batch;
 mod connection;
 mod create;
 mod deadline;
@@ -176,6 +177,16 @@ impl Backend for ZooKeeper {
             inner.untrack_node(&node);
             release_result.map_err(|error| inner.ensemble.translate_error(&error))
         })
+    }
+
+    fn release_batch(&self, leases: Vec<(Arc<LockRequest>, Token)>) -> ReplyFuture<bool> {
+        let known = self.inner.nodes();
+        let nodes: Option<Vec<_>> =
+            leases.iter().map(|(waiter, _)| known.get(&waiter.owner).cloned()).collect();
+        drop(known);
+        let Some(nodes) = nodes else { return Box::pin(std::future::ready(Ok(false))) };
+        self.inner.start_batch(&nodes);
+        Box::pin(self.inner.clone().wait_for_batch(nodes).map(Ok))
     }
 
     fn renew(&self, leases: Vec<Renewal>) -> ReplyFuture<Vec<Result<RenewReply>>> {

@@ -73,7 +73,9 @@ pub(super) struct LockNode {
     czxid: OnceLock<i64>,
     heartbeat: OnceLock<Weak<Heartbeat>>,
     /// True if a delete request was sent before the session's deadline, while the lease was valid.
-    delete_sent_before_deadline: AtomicBool,
+    pub(super) delete_sent_before_deadline: AtomicBool,
+    /// Locked while a batch or the node's task deletes the node, so that only one of them does.
+    pub(super) is_deleted_by_batch: Arc<tokio::sync::Mutex<bool>>,
 }
 
 impl LockNode {
@@ -90,6 +92,7 @@ impl LockNode {
             czxid: OnceLock::new(),
             heartbeat: OnceLock::new(),
             delete_sent_before_deadline: AtomicBool::new(false),
+            is_deleted_by_batch: Arc::default(),
         }
     }
 
@@ -446,6 +449,10 @@ impl NodeTask<'_> {
 
     /// Deletes the node. Retries until a server has carried out or rejected the request.
     async fn delete_node(&self, path: &str) -> Result<ReleaseReply, RequestError> {
+        let is_deleted = self.node.is_deleted_by_batch.lock().await;
+        if *is_deleted {
+            return Ok(ReleaseReply::Released);
+        }
         let sent_in_time = &self.node.delete_sent_before_deadline;
         loop {
             self.wait_until_connected().await;

@@ -27,6 +27,7 @@ use crate::token::Token;
 
 mod acquire;
 mod admin;
+mod batch;
 mod deadlines;
 mod followers;
 mod limits;
