@@ -148,7 +148,8 @@ async fn g5_names_after_a_busy_one_are_never_touched() {
     withdraw(&fixture.zookeeper, &busy_first).await;
     // The client now expects to queue, and sends only the requests of a plain acquire.
     fixture.proxy.take_frames();
-    assert!(take(&fixture.zookeeper, &cart_with_limit(1, ["n", "x", "y"])).await.is_empty());
+    let again = cart_with_limit(1, ["n", "x", "y"]);
+    assert!(tokens(send(&fixture.zookeeper, &again, AcquireMode::Enqueue)).await.is_empty());
     assert!(!fixture.proxy.take_requests().contains(&Op::MultiRead));
     for waiter in &cart[2..] {
         assert_eq!(fixture.raw.check_stat(&fixture.directory_of(waiter)).await, Ok(None));
