@@ -65,7 +65,11 @@ async fn g4_inspect_lists_without_waiting_for_the_sync() {
     fixture.proxy.take_frames();
     fixture.proxy.once(Frame::Reply(Op::Sync), Action::Hold);
     let (info, ()) = tokio::join!(fixture.zookeeper.inspect(&holder.name), async {
-        let has_listed = || async { fixture.proxy.take_requests().contains(&Op::MultiRead) };
+        let has_listed = || async {
+            let requests = fixture.proxy.take_requests();
+            assert!(!requests.contains(&Op::Connect), "the listing waited for the sync");
+            requests.contains(&Op::MultiRead)
+        };
         wait_until("the listing", has_listed).await;
         fixture.proxy.resume();
     });
