@@ -193,10 +193,13 @@ impl RedisInner {
             call.arg(owner_value::owner_value(waiter, self.client));
         }
         let replica_wait = self.follows_sentinels().then_some(ReplicaWait::NoFailover);
-        let reply = self.send(self.runner(&scripts::RELEASE_BATCH, replica_wait), &call, 0).await?;
-        if reply.value == Value::Int(0) {
-            return Ok(false);
-        }
+        let runner = self.runner(&scripts::RELEASE_BATCH, replica_wait);
+        let reply = match self.send(runner, &call, 0).await {
+            Ok(reply) if reply.value != Value::Int(0) => reply,
+            Err(error) if error.is_transient() => return Err(error),
+            // A proxy may reject a script with the keys of several shards.
+            _ => return Ok(false),
+        };
         // A single release knows what to do about a primary that is in doubt.
         reply.acknowledged.map_err(|error| self.server.translate_error(&error))?;
         Ok(reply.value == Value::Int(1))

@@ -182,3 +182,25 @@ async fn g1_each_name_of_a_lock_is_stored_on_its_own_server_behind_a_sharding_pr
         rival.lock_all(&names).unwrap().try_acquire().await.unwrap().release().await.unwrap();
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g2_a_proxy_that_rejects_the_release_of_many_names_hides_no_loss() {
+    let server = RedisServer::start();
+    let proxy = CommandProxy::to(server.port(), |words| {
+        let is_batch = words[0].starts_with("EVAL") && words[2] == "60";
+        let rejection = CommandProxy::rejection("CROSSSLOT Keys don't hash to the same slot");
+        Some(if is_batch { rejection } else { words })
+    });
+    let client = Client::connect(&proxy.url()).await.unwrap();
+    let all = client.lock_all((0..20).map(|number| format!("name {number}"))).unwrap();
+    all.acquire().await.unwrap().release().await.unwrap();
+    let [record]: [String; 1] = server.query(&["KEYS", "*:t:*:name 7"]);
+    let older: String = server.query(&["GET", &record]);
+    let lease = all.acquire().await.unwrap();
+    // A failover undoes one grant, and a rival comes and goes.
+    server.query::<()>(&["SET", &record, &older]);
+    server.query::<()>(&["DEL", "fencelock:name 7"]);
+    let rival = Client::connect(&server.url()).await.unwrap();
+    rival.lock("name 7").unwrap().acquire().await.unwrap().release().await.unwrap();
+    assert_eq!(lease.release().await.unwrap_err().kind(), ErrorKind::Lost);
+}

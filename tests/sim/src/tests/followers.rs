@@ -178,7 +178,7 @@ fn a_follower_is_passed_on_within_its_client() {
 }
 
 #[test]
-fn g7_a_close_withdraws_the_followers_of_a_slow_server_at_once() {
+fn g7_a_close_withdraws_the_followers_without_waiting_for_their_reply() {
     run(async |world, client, _| {
         delay_replies(SECOND * 5);
         assert!(cancel_after(SECOND / 5, cart(&client, 10).acquire()).await.is_none());
