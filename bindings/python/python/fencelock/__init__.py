@@ -29,17 +29,10 @@ from ._errors import (
     Unfenced,
     Unsupported,
 )
-from ._info import (
-    Bucket,
-    Guarantee,
-    Histogram,
-    HolderInfo,
-    LockInfo,
-    Stats,
-    WaiterInfo,
-)
-from ._lease import Lease, Lost
+from ._info import Bucket, Guarantee, Histogram, HolderInfo, LockInfo, Stats, WaiterInfo
+from ._lease import Lease
 from ._lock import Lock
+from ._loss import Lost
 from ._native import __version__
 from ._transactional import Transactional
 

@@ -1,12 +1,11 @@
-"""Errors that name the fix for a mistaken call."""
+"""The special values of arguments, and errors that name the fix for a mistaken call."""
 
 import functools
 from collections.abc import Callable, Iterable
 from datetime import timedelta
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, TypeAlias, TypeVar, cast
 
 from ._errors import InvalidArgument
-from ._wait import LOCK_TIMEOUT, Timeout
 
 Init = TypeVar("Init", bound=Callable[..., None])
 
@@ -19,6 +18,18 @@ _HINTS = {
     "blocking_timeout": ". Here, `timeout` limits the wait, and redis-py's `timeout` is `max_hold`",
     "skip_if_locked": ". Decorate with `@client.lock(name).skip_if_locked`",
 }
+
+
+class UseLockTimeout:
+    """The type of the default ``timeout`` of a call: the lock's own timeout applies."""
+
+    def __repr__(self) -> str:
+        return "<the lock's own>"
+
+
+LOCK_TIMEOUT: Final = UseLockTimeout()
+
+Timeout: TypeAlias = float | timedelta | UseLockTimeout | None
 
 
 class AllLeases:

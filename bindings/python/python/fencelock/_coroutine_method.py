@@ -1,10 +1,20 @@
-"""The substitute for ``inspect.markcoroutinefunction``, which came with Python 3.12."""
+"""Marks methods that return a coroutine, also before ``inspect`` could, in Python 3.12."""
 
 import functools
 import inspect
-from collections.abc import Callable
+import sys
+from collections.abc import Callable, Coroutine
 from types import FunctionType, MethodType
-from typing import Any
+from typing import Any, TypeVar, cast
+
+Method = TypeVar("Method", bound=Callable[..., Coroutine[Any, Any, Any]])
+
+
+def returns_coroutine(method: Method) -> Method:
+    """Marks a plain ``def`` as a coroutine function, so that frameworks and mocks await it."""
+    if sys.version_info >= (3, 12):
+        return inspect.markcoroutinefunction(method)
+    return cast(Method, CoroutineMethod(method))
 
 
 class CoroutineMethod:

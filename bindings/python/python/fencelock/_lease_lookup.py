@@ -3,10 +3,9 @@
 from weakref import WeakKeyDictionary
 
 from . import _native
-from ._caller import UnknownOwner, current_owner
+from ._caller import UnknownOwner, current_owner, running_generator
 from ._enclosing import EnclosingBlock
 from ._errors import InvalidArgument, NotOwner
-from ._exit_guard import running_generator
 from ._hold import Hold
 from ._lease import Lease
 from ._owner_record import OwnerRecord, RecordsByOwner
@@ -24,14 +23,15 @@ class LeaseLookup:
         client: _native.Client,
         name: str,
         limit: float,
-        renews: bool,
         rlock_records: RecordsByOwner | None,
+        *,
+        renews: bool,
     ) -> None:
         self.name = name
         self._client = client
         self._limit = limit
         self._renews = renews
-        self._is_reentrant = rlock_records is not None
+        self.is_reentrant = rlock_records is not None
         self._records: RecordsByOwner = (
             WeakKeyDictionary() if rlock_records is None else rlock_records
         )
@@ -40,11 +40,11 @@ class LeaseLookup:
         """Records a new lease of the owner, and forgets the owner's leases that have ended."""
         record = self._records.get(owner) or self._records.setdefault(owner, OwnerRecord())
         record.forget_free_names()
-        latest = self.latest_hold(owner)
+        latest = self.latest_hold(owner) if self.is_reentrant and self.name in record else None
         # The outer code of a reentrant lock must still get LockLost when it releases.
         lost = latest._open_holds() if latest and latest._is_lost() else []
         kept = [old for old in record.leases.get(self.name, ()) if old._native.held or old in lost]
-        if self._is_reentrant:
+        if self.is_reentrant:
             lease: Lease = Hold(native, self._client, self._limit, owner, record)
         else:
             lease = Lease(native, self._client, self._limit)
@@ -86,17 +86,8 @@ class LeaseLookup:
         outer, hold = self.latest_hold(owner), None
         if outer is None:
             return None
-        if self._is_upgrade(outer):
-            raise InvalidArgument(
-                f'lock "{self.name}": this task or thread would wait for itself, because it '
-                "already holds a lease that others can share; release that first"
-            )
-        if outer._belongs_to_other_context():
-            raise InvalidArgument(
-                f'lock "{self.name}": this task or thread holds it for a block in another '
-                "context, such as another request's dependency. Use `client.lock` instead of "
-                "`client.rlock` for a block around a `yield`"
-            )
+        if obstacle := self._obstacle(outer):
+            raise InvalidArgument(f'lock "{self.name}": this task or thread {obstacle}')
         if not outer._native.held:
             if self._renews:  # otherwise the owner may have let it expire
                 outer._check_may_replace()
@@ -123,19 +114,28 @@ class LeaseLookup:
             raise
         return self.reenter(owner, taken)  # the outer hold has just ended, but there may be others
 
-    def _is_upgrade(self, hold: Hold) -> bool:
-        return hold._limit > self._limit and hold._native.held
+    def _obstacle(self, outer: Hold) -> str | None:
+        """Returns the reason why the owner of this hold must not enter again, if there is one."""
+        if outer._limit > self._limit and outer._native.held:
+            return (
+                "would wait for itself, because it already holds a lease that others can share; "
+                "release that first"
+            )
+        if outer._belongs_to_other_context():
+            return (
+                "holds it for a block in another context, such as another request's dependency. "
+                "Use `client.lock` instead of `client.rlock` for a block around a `yield`"
+            )
+        return None
 
     def cannot_reenter(self, owner: object) -> bool:
         """Returns True if ``reenter`` would raise InvalidArgument."""
         hold = self.latest_hold(owner)
-        return hold is not None and bool(
-            hold._running_detaches or self._is_upgrade(hold) or hold._belongs_to_other_context()
-        )
+        return hold is not None and bool(hold._running_detaches or self._obstacle(hold))
 
     def latest_hold(self, owner: object) -> Hold | None:
         """Returns the owner's latest unreleased hold, which only a reentrant lock has."""
-        holds = self.unreleased(owner) if self._is_reentrant else ()
+        holds = self.unreleased(owner) if self.is_reentrant else ()
         return holds[-1] if holds and isinstance(holds[-1], Hold) else None
 
     # Blocks whose body releases and acquires again.
@@ -159,5 +159,4 @@ class LeaseLookup:
 
     def lease_of(self, block: EnclosingBlock, owner: object) -> Lease | None:
         """Returns the owner's unreleased lease that belongs to the block."""
-        leases = [each for each in self.unreleased(owner) if each._block is block]
-        return leases[0] if leases else None
+        return next((each for each in self.unreleased(owner) if each._block is block), None)

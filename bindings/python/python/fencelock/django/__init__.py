@@ -15,9 +15,9 @@ from typing import TYPE_CHECKING
 
 from django.db import DEFAULT_DB_ALIAS
 
+from .._arguments import LOCK_TIMEOUT, Timeout
 from .._lease import Lease
 from .._lock import Lock
-from .._wait import LOCK_TIMEOUT, Timeout
 
 if TYPE_CHECKING:
     from ..fence.transaction import Transaction

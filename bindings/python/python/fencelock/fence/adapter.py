@@ -2,11 +2,7 @@
 
 import inspect
 from collections.abc import Sequence
-from contextlib import (
-    AbstractAsyncContextManager,
-    AbstractContextManager,
-    AsyncExitStack,
-)
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, AsyncExitStack
 from typing import Any, Protocol, TypeVar
 
 from .block import Block

@@ -7,6 +7,7 @@ them to their end.
 import asyncio
 import inspect
 import time
+import traceback
 from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import asynccontextmanager, suppress
 from typing import Any, TypeVar
@@ -34,6 +35,18 @@ def run_blocking(steps: Coroutine[Any, Any, Result]) -> Result:
 async def maybe_await(value: Any) -> Any:
     """Returns the value, and awaits it first if necessary."""
     return await value if type(value) not in _PLAIN and inspect.isawaitable(value) else value
+
+
+def may_await(error: BaseException | None) -> bool:
+    """Returns False if ``error`` closes a coroutine, as it does when Python collects a task.
+
+    An asynchronous generator also gets GeneratorExit, after a ``break``, but it may still await.
+    """
+    if not isinstance(error, GeneratorExit):
+        return True
+    frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
+    closes_generator = frames and frames[-1].f_code.co_flags & inspect.CO_ASYNC_GENERATOR
+    return bool(closes_generator and asyncio._get_running_loop())
 
 
 @asynccontextmanager

@@ -58,7 +58,7 @@ class DriverConnection(Connection):
     async def is_autocommit(self) -> bool:
         return bool(await maybe_await(is_autocommit(self.driver)))
 
-    async def _set_autocommit(self, is_on: bool) -> None:
+    async def _set_autocommit(self, *, is_on: bool) -> None:
         if hasattr(self.driver, "set_autocommit"):
             await maybe_await(self.driver.set_autocommit(is_on))
         else:
@@ -71,7 +71,7 @@ class DriverConnection(Connection):
         """
         if await self.is_autocommit():
             self.must_restore_autocommit = True
-            await self._set_autocommit(False)
+            await self._set_autocommit(is_on=False)
 
     async def commit(self) -> None:
         await maybe_await(self.driver.commit())
@@ -80,7 +80,7 @@ class DriverConnection(Connection):
         await maybe_await(self.driver.rollback())
 
     async def restore_autocommit(self) -> None:
-        await self._set_autocommit(True)
+        await self._set_autocommit(is_on=True)
         self.must_restore_autocommit = False
 
 
@@ -162,7 +162,7 @@ class MysqlConnection(DriverConnection):
             raise
         return False
 
-    async def _set_autocommit(self, is_on: bool) -> None:
+    async def _set_autocommit(self, *, is_on: bool) -> None:
         await self.execute(Statement(f"SET autocommit = {int(is_on)}"))
 
 
@@ -219,7 +219,7 @@ class DriverTarget(Target):
 
     _connection: DriverConnection | None = None
 
-    def __init__(self, given: Any, is_async: bool) -> None:
+    def __init__(self, given: Any, *, is_async: bool) -> None:
         super().__init__(given)
         self.is_async = is_async
         self.may_join = not self.is_pool and driver_status(given) != "idle"
@@ -283,9 +283,10 @@ class PoolTarget(DriverTarget):
         pool: Any,
         borrow: Callable[[float | None], Any],
         give_back: Callable[[Any], Any],
+        *,
         is_async: bool,
     ) -> None:
-        super().__init__(pool, is_async)
+        super().__init__(pool, is_async=is_async)
         self._borrow = borrow
         self._give_back = give_back
 
@@ -312,21 +313,21 @@ def driver_target(given: Any) -> Target | None:
     """Returns the target for a connection or pool, or None if its driver is unknown."""
     is_async = inspect.iscoroutinefunction
     if driver_connection(given) is not None:
-        return DriverTarget(given, not hasattr(given, "commit") or is_async(given.commit))
+        return DriverTarget(given, is_async=not hasattr(given, "commit") or is_async(given.commit))
     if _has(given, "getconn", "putconn", "timeout"):  # psycopg_pool
 
         def borrow(limit: float | None) -> Any:
             return given.getconn(None if limit is None else min(limit, given.timeout))
 
-        return PoolTarget(given, borrow, given.putconn, is_async(given.getconn))
+        return PoolTarget(given, borrow, given.putconn, is_async=is_async(given.getconn))
     if _has(given, "acquire", "release", "terminate"):  # asyncpg, aiomysql, asyncmy
-        return PoolTarget(given, lambda _: given.acquire(), given.release, True)
+        return PoolTarget(given, lambda _: given.acquire(), given.release, is_async=True)
     # The next two never wait: they raise their own error when they are exhausted.
     if _has(given, "getconn", "putconn"):  # psycopg2
-        return PoolTarget(given, lambda _: given.getconn(), given.putconn, False)
+        return PoolTarget(given, lambda _: given.getconn(), given.putconn, is_async=False)
     if _has(given, "get_connection", "pool_size"):  # mysql-connector
         get = given.get_connection
-        return PoolTarget(given, lambda _: get(), lambda each: each.close(), is_async(get))
+        return PoolTarget(given, lambda _: get(), lambda each: each.close(), is_async=is_async(get))
     return None
 
 
