@@ -1,5 +1,6 @@
 package dev.fencelock;
 
+import dev.fencelock.HoldRegistry.Ownership;
 import java.time.Duration;
 import java.util.Optional;
 
@@ -23,11 +24,13 @@ public final class Reentry {
      * {@code timeout} of null, the lock's own applies.
      */
     public static RustLock acquire(NamedLock lock, Duration timeout) {
-        return lock.acquire(timeout, true);
+        return Acquisition.WAIT
+                .forBlock(lock, timeout, Ownership.THREAD_UNTIL_CLOSE)
+                .get();
     }
 
     /** Works like {@link NamedLock#tryAcquire()}, but even a permit belongs to this thread. */
     public static Optional<RustLock> tryAcquire(NamedLock lock) {
-        return lock.tryAcquire(true);
+        return Acquisition.TRY.forBlock(lock, null, Ownership.THREAD_UNTIL_CLOSE);
     }
 }
