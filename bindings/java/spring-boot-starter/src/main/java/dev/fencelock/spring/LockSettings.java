@@ -6,13 +6,9 @@ import java.time.Duration;
 
 /** The settings of {@link Locked}, apart from the name. */
 final class LockSettings {
-    static final LockSettings FENCED = new LockSettings(LockOptions.defaults(), false, true, null, false);
+    static final LockSettings FENCED = new LockSettings(LockOptions.defaults(), true, null, false);
 
     final LockOptions options;
-
-    /** True for a reader. */
-    final boolean isShared;
-
     final boolean isFenced;
 
     /** The timeout, as in {@link Locked#timeout}; null = the time from the properties. */
@@ -20,20 +16,19 @@ final class LockSettings {
 
     final boolean skipsIfLocked;
 
-    LockSettings(LockOptions options, boolean isShared, boolean isFenced, Duration timeout, boolean skipsIfLocked) {
+    LockSettings(LockOptions options, boolean isFenced, Duration timeout, boolean skipsIfLocked) {
         this.options = options;
-        this.isShared = isShared;
         this.isFenced = isFenced;
         this.timeout = timeout;
         this.skipsIfLocked = skipsIfLocked;
     }
 
     LockSettings withLimit(int limit) {
-        return new LockSettings(options.limit(limit), isShared, isFenced, timeout, skipsIfLocked);
+        return new LockSettings(options.limit(limit), isFenced, timeout, skipsIfLocked);
     }
 
     /** Returns the settings of a call that waits for a lock without a fence. */
     static LockSettings plain(LockOptions options) {
-        return new LockSettings(options, OptionValues.isShared(options), false, OptionValues.timeout(options), false);
+        return new LockSettings(options, false, OptionValues.timeout(options), false);
     }
 }

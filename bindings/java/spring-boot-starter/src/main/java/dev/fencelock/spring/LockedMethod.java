@@ -171,7 +171,7 @@ final class LockedMethod {
             mistakes.add("the fence needs an exclusive lock. Remove either fence, or shared and limit");
         }
         Duration timeout = parseTime("timeout", locked.timeout());
-        return new LockSettings(options, locked.shared(), locked.fence(), timeout, locked.skipIfLocked());
+        return new LockSettings(options, locked.fence(), timeout, locked.skipIfLocked());
     }
 
     /** Returns 1 for a mistake. For an expression, it returns 2 as a stand-in, so that the checks see a semaphore. */

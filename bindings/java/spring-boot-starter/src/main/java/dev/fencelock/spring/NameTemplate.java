@@ -76,13 +76,13 @@ final class NameTemplate {
     /** Returns the names for one call: one, or one for each element of a collection. */
     List<String> evaluate(EvaluationContext context) {
         List<String> names = Collections.singletonList("");
-        boolean hasCollection = false;
+        int collections = 0;
         for (Expression part : parts) {
             try {
                 Object value = part.getValue(context);
-                if (value != null && NameValues.isMultiple(value.getClass())) {
-                    rejectSecondCollection(hasCollection);
-                    hasCollection = true;
+                if (value != null && NameValues.isMultiple(value.getClass()) && ++collections > 1) {
+                    throw new InvalidArgumentException(
+                            "a name can contain only one collection. Give each collection a name of its own");
                 }
                 names = append(names, NameValues.texts(value));
             } catch (EvaluationException | InvalidArgumentException error) {
@@ -106,13 +106,6 @@ final class NameTemplate {
         List<String> longer = new ArrayList<>();
         names.forEach(name -> texts.forEach(text -> longer.add(name + text)));
         return longer;
-    }
-
-    private static void rejectSecondCollection(boolean hasCollection) {
-        if (hasCollection) {
-            throw new InvalidArgumentException(
-                    "a name can contain only one collection. Give each collection a name of its own");
-        }
     }
 
     /** Returns the mistakes that could give a wrong name without an error, for a method with these variables. */
