@@ -27,6 +27,7 @@ import org.springframework.util.ClassUtils;
 /** One version of a service, which is built from the Java and YAML blocks of a page on migration. */
 final class Release implements AutoCloseable {
     private static final Pattern CLASS = Pattern.compile("^public class (\\w+)", Pattern.MULTILINE);
+    private static final Pattern OLD_LOCK = Pattern.compile("src/test/resources/old-locks/\\w+\\.java");
 
     /** The imports that the pages leave out. */
     private static final String IMPORTS = Stream.of(
@@ -94,14 +95,19 @@ final class Release implements AutoCloseable {
         return new String(Files.readAllBytes(Paths.get("../../../core/docs/migrate", file)), UTF_8);
     }
 
-    /** Returns the text below a heading, in one part of a page on migration. */
+    /** Returns the text below a heading, in one part of a page on migration, with any old lock that it links to. */
     static String section(String file, String title, String heading) throws IOException {
-        return Stream.of(page(file).split("\n## "))
+        String text = Stream.of(page(file).split("\n## "))
                 .filter(part -> part.startsWith(title))
                 .flatMap(part -> Stream.of(part.split("\n### ")))
                 .filter(section -> section.startsWith(heading))
                 .findFirst()
                 .orElseThrow(() -> new AssertionError(title + " has no heading " + heading));
+        Matcher link = OLD_LOCK.matcher(text);
+        if (!link.find()) {
+            return text;
+        }
+        return text + "\n```java\n" + new String(Files.readAllBytes(Paths.get(link.group())), UTF_8) + "```\n";
     }
 
     /** Replaces a part, which the text must have. */
