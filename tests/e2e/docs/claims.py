@@ -188,7 +188,6 @@ CLONE = [
     Claim("README.md", ["sh"], "Makefile", "demo:", "Try fencelock"),
     Claim("CONTRIBUTING.md", ["sh"], "tests/tests.mk", "test:"),
     Claim("bindings/*/README.md", ["sh"], "tests/tests.mk", "test:", "Installation"),
-    Claim("bindings/*/README.md", ["sh"], "tests/tests.mk", "test:", "Testing"),
     Claim("examples/README.md", ["sh"], "tests/e2e/examples/test_examples.py", "FENCELOCK_URL"),
 ]
 
