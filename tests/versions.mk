@@ -13,7 +13,6 @@ test-versions: tools-redis tools-postgresql tools-mariadb tools-zookeeper $(call
 	@tests/scripts/summary.py $(LOGS) $(VERSION_STEPS)
 
 version-%: export FENCELOCK_TEST_TIER := quick
-version-%: export FENCELOCK_NODE_MODULE := test.node
 fetch-version = tests/scripts/tools.sh conda $(VERSION_FOLDER) $(1)=$*
 
 conformance = $(SERVERS) $(1) cargo test $(CRATES) --test conformance -- --include-ignored '[$(1)]'
@@ -88,7 +87,7 @@ version-oldest-pypi: tools-mongodb tools-mysql
 # Runs in a copy of the two packages, so that their imports find the old libraries.
 version-oldest-npm:
 	@mkdir -p $(REPORTS) $(VERSION_FOLDER)/{node/tests,wasm}
-	cp -R bindings/node/{lib,index.*,test.node} $(VERSION_FOLDER)/node/
+	cp -R bindings/node/{lib,index.*,fencelock.*.node} $(VERSION_FOLDER)/node/
 	cp bindings/node/tests/{diagnostics.test,package.test,support}.mjs $(VERSION_FOLDER)/node/tests/
 	cp bindings/wasm/{package.json,api.d.mts} $(VERSION_FOLDER)/wasm/
 	echo {} >$(VERSION_FOLDER)/node/package.json

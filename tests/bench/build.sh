@@ -23,7 +23,8 @@ mkdir -p "$out" && rm -rf "$out/python"
 if wants node; then
 	make bindings/node/node_modules/.package-lock.json
 	cargo build --profile "$profile" -p fencelock-node
-	install "$built/libfencelock_node.so" "$out/fencelock.node"
+	rm -rf "$out/node" && mkdir "$out/node" && cp -R bindings/node/{lib,index.mjs,package.json} "$out/node"
+	(source bindings/packaging/platform.sh "$built" && install "$built/$(library node)" "$out/node/fencelock.$node_platform.node")
 fi
 if wants kotlin; then package uniffi; fi
 if wants java || wants locked || wants kotlin; then

@@ -13,7 +13,7 @@ const TTL = 30_000
 const PERMITS = 5
 const FOR_UPDATE = 'SELECT name FROM stock WHERE name = ANY($1) ORDER BY name FOR UPDATE'
 
-const connect = async () => (await import('../../bindings/node/index.mjs')).connect(url)
+const connect = async () => (await import(process.env.FENCELOCK_BENCH_NODE)).connect(url)
 const newRedis = () => new (require('ioredis').Redis)(url)
 const newPool = () => new (require('pg').Pool)({ connectionString: database })
 const cycle = (lock) => async () => (await lock.acquire()).release()

@@ -20,7 +20,6 @@ import redis
 
 HERE = Path(__file__).resolve().parent
 TARGET = HERE.parents[1] / "target"
-NODE_PACKAGE = HERE.parents[1] / "bindings/node"
 HANG = 120
 # The packages and drivers of `build.sh`.
 BUILT = TARGET / "bench" / os.environ.get("PROFILE", "release")
@@ -87,7 +86,7 @@ class Rig(ExitStack):
         }
         packages = {
             "PYTHONPATH": str(BUILT / "python"),
-            "FENCELOCK_NODE_MODULE": os.path.relpath(BUILT / "fencelock.node", NODE_PACKAGE),
+            "FENCELOCK_BENCH_NODE": (BUILT / "node/index.mjs").as_uri(),
             "FENCELOCK_BENCH_CLI": str(BUILT / "bin/fencelock"),
         }
         return self.start(*commands[language], url, library, database, **packages | variables)

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { execFileSync, spawnSync } from 'node:child_process'
 import { cpSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
-import { join } from 'node:path'
+import { join, resolve } from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
 import * as fencelock from '../index.mjs'
 import { directory, onEach, SHARED, SLOW, test, waitUntil } from './support.mjs'
@@ -51,8 +51,7 @@ test('all packages have the version of the library', () => {
 function loadOn(platform, arch) {
   const claimed = JSON.stringify({ platform: { value: platform }, arch: { value: arch } })
   const code = `Object.defineProperties(process, ${claimed}); require('./lib/index.js')`
-  const env = { ...process.env, FENCELOCK_NODE_MODULE: '' }
-  execFileSync(process.execPath, ['-e', code], { cwd: HERE, env, stdio: 'pipe' })
+  execFileSync(process.execPath, ['-e', code], { cwd: HERE, stdio: 'pipe' })
 }
 
 test('an unsupported platform gets an error that lists the supported ones', () => {
@@ -72,20 +71,12 @@ const NO_PERMISSIONS =
   (process.platform !== 'linux' || !NODE_FLAGS.has('--allow-addons')) &&
   'needs Linux, and a Node with --allow-addons'
 
-// The test runs on a copy, because FENCELOCK_NODE_MODULE bypasses the search for the platform's file.
-test('the package loads under the permission model', { skip: NO_PERMISSIONS }, (t) => {
-  const cwd = directory(t)
-  for (const file of ['lib', 'package.json']) {
-    cpSync(join(HERE, file), join(cwd, file), { recursive: true })
-  }
-  const libc = process.report.getReport().header.glibcVersionRuntime ? 'gnu' : 'musl'
-  const native = `fencelock.linux-${process.arch}-${libc}.node`
-  cpSync(join(HERE, process.env.FENCELOCK_NODE_MODULE || native), join(cwd, native))
+test('the package loads under the permission model', { skip: NO_PERMISSIONS }, () => {
+  const cwd = resolve(HERE)
   const code = `require('./lib/index.js').connect('memory:')
     .then((client) => client.lock('a').using((lease) => console.log(lease.name)))`
-  const env = { ...process.env, FENCELOCK_NODE_MODULE: '' }
   const run = (...flags) =>
-    spawnSync(process.execPath, [PERMISSION, ...flags, '-e', code], { cwd, env, encoding: 'utf8' })
+    spawnSync(process.execPath, [PERMISSION, ...flags, '-e', code], { cwd, encoding: 'utf8' })
 
   const allowed = run(`--allow-fs-read=${cwd}/*`, '--allow-addons')
   assert.equal(allowed.stdout, 'a\n', allowed.stderr)
