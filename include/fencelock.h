@@ -547,7 +547,8 @@ void fencelock_lock_options_set_min_hold_ms(fencelock_lock_options *options, int
  * Sets how many leases of the name may exist at the same time. With more than one, the lock is a
  * semaphore.
  *
- * @param limit Default 1, which is exclusive unless the lock is shared; allowed up to 1000000.
+ * @param limit Default 1, which is exclusive; allowed up to 1000000. A shared lock can't have a
+ * limit, not even 1, so give readers options of their own.
  */
 void fencelock_lock_options_set_limit(fencelock_lock_options *options, uint32_t limit);
 
@@ -564,7 +565,7 @@ void fencelock_lock_options_set_shared(fencelock_lock_options *options, bool sha
  * If all callers of an exclusive lock are fair, a client's next caller waits for the holder and at
  * most two more callers of each other client, which isn't FIFO across clients. By default, clients
  * take turns, which is faster under contention: a release passes the lock to this client's next
- * waiter, for up to 16 callers or 100 ms.
+ * waiter, for a short turn (core/docs/guarantees.md).
  *
  * @param fair Default false. Readers, semaphores, and locks with min_hold or without renewals are
  * always fair, as are all locks on file: and memory:.
@@ -715,10 +716,8 @@ void fencelock_lock_free(fencelock_lock *lock);
  *
  * @param lock The lock.
  * @param timeout_ms Milliseconds, up to 10 years; -1 to wait forever, or FENCELOCK_DEFAULT_TIMEOUT
- * for the lock's own. 0 makes one attempt, which neither queues nor overtakes a waiter. The call
- * returns within 50 ms of the timeout, except that in a burst, or with a slow or unreachable
- * server, each name can take the longer of the timeout (30 s for 0) and the request timeout, plus
- * one request timeout.
+ * for the lock's own. 0 makes one attempt, which neither queues nor overtakes a waiter. A burst of
+ * calls or a slow server can delay the end of the wait, within the bounds in core/docs/api.md.
  * @param[out] lease The lease, to be freed with fencelock_lease_free(), which also releases it;
  * NULL on failure.
  * @param[out] err See fencelock_error.

@@ -19,8 +19,8 @@ use crate::fence::{DatabaseError, Dialect, Statement};
 use crate::runtime::clock;
 use crate::runtime::engine::Engine;
 use crate::{
-    ClientOptions, Error, Guarantee, LeaseEnd, LockInfo, LockOptions, Result, Stats, Token,
-    TransactionOptions,
+    ClientOptions, Error, ErrorKind, Guarantee, LeaseEnd, LockInfo, LockOptions, Result, Stats,
+    Token, TransactionOptions,
 };
 
 /// The blocking form of [`crate::Client`]. It is cheap to clone.
@@ -301,8 +301,10 @@ impl Lease {
         work: impl FnOnce(&Lease) -> Result<T, E>,
     ) -> Result<T, E> {
         let result = work(&self);
-        let released = self.0.engine().and_then(|it| it.block_on(self.0.release_after_block()));
-        self.0.combine_results(result, released)
+        match self.0.engine().and_then(|it| it.block_on(self.0.end_block())) {
+            Err(loss) if loss.kind() == ErrorKind::Lost => result.and(Err(loss.into())),
+            _ => result,
+        }
     }
 
     /// As [`crate::Lease::transaction`].

@@ -208,11 +208,41 @@ impl Lease {
     }
 
     /// Releases the lock like [`release`](Lease::release), but only waits for 2 s by default.
-    ///
-    /// The end of a block only logs `Unavailable`, so an outage needn't delay the block's result.
     #[doc(hidden)]
     pub async fn release_after_block(&self) -> Result<()> {
         self.0.release(self.0.client.settings.retry_interval()).await
+    }
+
+    /// Releases the lock at the end of a block, whose result an outage must not delay or replace.
+    ///
+    /// # Errors
+    ///
+    /// Only `Lost`. Other errors are logged, because the work has run under the lock.
+    #[doc(hidden)]
+    pub async fn end_block(&self) -> Result<()> {
+        let Err(error) = self.release_after_block().await else { return Ok(()) };
+        match error.kind() {
+            ErrorKind::Lost => return Err(error),
+            // The lease belongs to the parent process, or a forced close has taken over.
+            ErrorKind::Forked | ErrorKind::Closed => {}
+            ErrorKind::Unavailable => {
+                tracing::warn!("{error}; the release continues in the background");
+            }
+            _ => tracing::warn!(%error, "cannot release a lock, so others may wait for its ttl"),
+        }
+        Ok(())
+    }
+
+    /// Returns the warning about a held lease that the program has lost. `block` shows how its
+    /// language writes a block.
+    #[doc(hidden)]
+    pub fn forgotten_warning(&self, block: &str) -> String {
+        let (name, token) = (self.name(), self.token());
+        format!(
+            "lock {name:?} stays held: its lease was dropped, and never released (token {token}). \
+             Without max_hold or a fixed ttl, only a forced close or the end of the process frees \
+             it. Release each lease, or write `{block}`"
+        )
     }
 
     /// Stops the renewals, and returns a string for [`Client::resume`](crate::Client::resume).
@@ -248,7 +278,8 @@ impl Lease {
             result = work(lease.clone()) => result,
             () = lease.lost() => Err(lease.0.lost_error().into()),
         };
-        lease.combine_results(result, lease.release_after_block().await)
+        let ended = lease.end_block().await;
+        result.and_then(|value| Ok(ended.map(|()| value)?))
     }
 
     /// Runs `work` in a fenced database transaction, and commits. You keep the lease, so you can
@@ -278,23 +309,6 @@ impl Lease {
         let mut fenced = Fenced::enter_lease::<E>(self, &mut adapter, options).await?;
         let result = work(&mut fenced.transaction, self).await;
         fenced.finish(result).await
-    }
-
-    /// Merges the results of the protected work and the release. If the work succeeded but the
-    /// lease was lost, returns `Lost`. Other release errors don't affect the result.
-    pub(crate) fn combine_results<T, E: From<Error>>(
-        &self,
-        result: Result<T, E>,
-        released: Result<()>,
-    ) -> Result<T, E> {
-        match released {
-            Err(error) if error.kind() == ErrorKind::Lost => result.and(Err(error.into())),
-            Err(error) if error.kind() == ErrorKind::Unavailable => {
-                tracing::warn!(%error, "the release continues in the background");
-                result
-            }
-            _ => result,
-        }
     }
 }
 

@@ -11,7 +11,7 @@ use crate::lease::Lease;
 use crate::leases::acquire::LockSpec;
 use crate::leases::client_handle::ClientHandle;
 use crate::name::Name;
-use crate::options::{CallTimeout, LockOptions, check_timeout};
+use crate::options::{CallTimeout, LockOptions};
 use crate::protocol::messages::AcquireMode;
 use crate::protocol::owner::parse_trace;
 use crate::runtime::engine::Engine;
@@ -89,9 +89,8 @@ impl Lock {
     /// A zero timeout makes a single attempt, which succeeds if the lock is free and has no
     /// waiters.
     ///
-    /// The call returns within 50 ms of `timeout`, except that in a burst, or with a slow or
-    /// unreachable server, each name can take the longer of `timeout` (30 s for zero) and the
-    /// request timeout, plus one request timeout. Cancel-safe like [`acquire`](Lock::acquire).
+    /// A burst of calls or a slow server can delay the end of the wait, within the bounds in
+    /// `core/docs/api.md`. Cancel-safe like [`acquire`](Lock::acquire).
     ///
     /// # Errors
     ///
@@ -118,13 +117,7 @@ impl Lock {
         timeout: CallTimeout,
         cancelled: impl Future<Output = ()> + Send,
     ) -> Result<Lease> {
-        let timeout = match timeout {
-            CallTimeout::NotGiven => self.timeout(),
-            CallTimeout::Forever => None,
-            CallTimeout::After(timeout) => Some(timeout),
-        };
-        check_timeout(timeout)?;
-        let (mode, timeout) = match timeout {
+        let (mode, timeout) = match timeout.or(self.timeout())? {
             Some(timeout) if timeout.is_zero() => (AcquireMode::Try, None),
             timeout => (AcquireMode::Enqueue, timeout),
         };

@@ -62,13 +62,7 @@ pub(crate) fn wait_on_runtime<T: Send + 'static>(
 
 /// Converts a timeout of the caller. -1 means no limit.
 pub(crate) fn timeout_from_ms(millis: i64) -> Result<Option<std::time::Duration>> {
-    let expected = "0 to 10 years, or -1 = forever";
-    let timeout = match millis {
-        -1 => None,
-        _ => Some(fencelock_shared::duration::from_millis(millis, "timeout_ms", expected)?),
-    };
-    fencelock::check_timeout(timeout)?;
-    Ok(timeout)
+    (millis != -1).then(|| fencelock::option_table::timeout(millis as f64 / 1e3)).transpose()
 }
 
 /// Returns the error for an argument that must not be null.

@@ -6,8 +6,8 @@ use std::ptr;
 use std::sync::OnceLock;
 
 use fencelock_shared::handles::HandleTarget;
-use fencelock_shared::operation::{wait, wait_for_loss};
-use fencelock_shared::{duration, operation};
+use fencelock_shared::model::to_millis;
+use fencelock_shared::operation::{self, wait, wait_for_loss};
 
 use crate::call::{call, free, timeout_from_ms, value_or};
 use crate::client::fencelock_client;
@@ -107,7 +107,7 @@ pub extern "C" fn fencelock_lease_owner(lease: *const fencelock_lease) -> *const
 /// @return Milliseconds, rounded down; 0 when you don't hold the lock.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_lease_remaining_ms(lease: *const fencelock_lease) -> i64 {
-    value_or(0, || Ok(duration::to_millis(pointer::get(lease)?.lease.remaining())))
+    value_or(0, || Ok(to_millis(pointer::get(lease)?.lease.remaining())))
 }
 
 /// Returns true if you hold the lock now. The result comes from the clock, without I/O, and is

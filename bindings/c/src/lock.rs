@@ -134,10 +134,8 @@ pub(crate) fn call_timeout(millis: i64) -> Result<CallTimeout> {
 ///
 /// @param lock The lock.
 /// @param timeout_ms Milliseconds, up to 10 years; -1 to wait forever, or FENCELOCK_DEFAULT_TIMEOUT
-/// for the lock's own. 0 makes one attempt, which neither queues nor overtakes a waiter. The call
-/// returns within 50 ms of the timeout, except that in a burst, or with a slow or unreachable
-/// server, each name can take the longer of the timeout (30 s for 0) and the request timeout, plus
-/// one request timeout.
+/// for the lock's own. 0 makes one attempt, which neither queues nor overtakes a waiter. A burst of
+/// calls or a slow server can delay the end of the wait, within the bounds in core/docs/api.md.
 /// @param[out] lease The lease, to be freed with fencelock_lease_free(), which also releases it;
 /// NULL on failure.
 /// @param[out] err See fencelock_error.

@@ -7,13 +7,12 @@ use clap::error::ErrorKind;
 use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
 use fencelock::LockOptions;
+use fencelock::option_table::{LOCK, Value};
 
 use crate::exit::{COMMON_EXIT_CODES, CONFLICT, CliError, Exit, RUN_EXIT_CODES, SUCCESS, USAGE};
 use crate::output;
 use crate::time;
 
-/// The same minimum as for the core's `max_hold`.
-const SHORTEST_MAX_HOLD: Duration = Duration::from_millis(100);
 /// The time after `--max-hold` and `--grace` at which the core ends the lease, should `run` hang.
 const BACKSTOP_MARGIN: Duration = Duration::from_secs(5);
 
@@ -203,9 +202,12 @@ impl Run {
         }
     }
 
+    /// Checks the user's own value, because the lock's option also includes the grace period.
     pub(crate) fn check_max_hold(&self) -> Result<(), CliError> {
-        let Some(short) = self.max_hold.filter(|it| *it < SHORTEST_MAX_HOLD) else { return Ok(()) };
-        Err(CliError::new(USAGE, format!("--max-hold is {short:?}; expected at least 100 ms")))
+        if let Some(time) = self.max_hold {
+            LOCK.set(LockOptions::new(), "max_hold", Value::Seconds(time.as_secs_f64()))?;
+        }
+        Ok(())
     }
 
     pub(crate) fn lock_options(&self) -> LockOptions {

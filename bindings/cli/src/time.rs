@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fencelock_shared::duration::from_seconds;
+use fencelock::option_table::to_duration;
 
 /// Parses a number with an optional unit. The default is seconds, as in flock(1) and sleep(1).
 pub(crate) fn parse(text: &str) -> Result<Duration, String> {
@@ -17,8 +17,8 @@ pub(crate) fn parse(text: &str) -> Result<Duration, String> {
         "d" => 86400.0,
         _ => return Err(format!("expected {expected}")),
     };
-    let number: f64 = number.parse().map_err(|_| format!("expected {expected}"))?;
-    from_seconds(number * factor, "it", expected).map_err(|error| error.to_string())
+    let time = number.parse().ok().and_then(|number: f64| to_duration(number * factor));
+    time.ok_or_else(|| format!("expected {expected}"))
 }
 
 /// Formats a duration for people, with about three digits.

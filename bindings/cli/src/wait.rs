@@ -7,7 +7,7 @@
 use std::time::Instant;
 
 use fencelock::{Client, LockOptions};
-use fencelock_shared::duration::to_millis;
+use fencelock_shared::model::to_millis;
 use serde::Serialize;
 
 use crate::acquire::{AcquireOutcome, acquire, connect_or_interrupt};

@@ -8,42 +8,12 @@ const { ClosedError, InvalidArgumentError } = require('./errors.js')
 const { fromJson } = require('./json.js')
 const { Lease } = require('./lease.js')
 const { Lock } = require('./lock.js')
+const { optionTable } = require('./options.js')
 const { activeTrace } = require('./tracing.js')
 
 /** The core's limit. Checking it here saves the copy of a huge array. */
 const MAX_NAMES = 100_000
 
-const CLIENT_OPTIONS = {
-  connectTimeout: check.number,
-  requestTimeout: check.number,
-  lazy: check.flag,
-  prefix: check.text,
-  replicas: check.countOrAuto,
-  longestTtl: check.number,
-  collection: check.text,
-  root: check.text,
-  nodeLayout: check.text,
-  username: check.text,
-  password: check.text,
-  passwordFile: check.text,
-  tlsCa: check.text,
-  tlsCert: check.text,
-  tlsKey: check.text,
-  sentinelUser: check.text,
-  sentinelPassword: check.text,
-}
-const LOCK_OPTIONS = {
-  timeout: check.number,
-  ttl: check.number,
-  renew: check.flag,
-  maxHold: check.number,
-  minHold: check.number,
-  limit: check.count,
-  shared: check.flag,
-  fair: check.flag,
-  metadata: check.text,
-  group: check.text,
-}
 const CLOSE_OPTIONS = { force: check.flag }
 
 async function connect(url, options) {
@@ -61,9 +31,8 @@ function connectSync(url, options) {
 
 function connectArguments(url, options) {
   const to = check.text(url ?? urlFromEnv(), 'url')
-  const { longestTtl, ...given } = check.options(options, CLIENT_OPTIONS)
-  if (longestTtl !== undefined) given.longestTtlMs = longestTtl
-  return [to, asTexts(given)]
+  const table = optionTable('client')
+  return [to, table.asTexts(table.read(options))]
 }
 
 /** Reads FENCELOCK_URL. The core can't, because a worker, Jest and Bun have their own `process.env`. */
@@ -73,13 +42,6 @@ function urlFromEnv() {
     'no URL given and FENCELOCK_URL is empty or not set; give one such as redis://host/ ' +
       '(or file:///dir for the processes of one machine, memory: for this process only)',
   )
-}
-
-/** Returns options for the native module: as texts, by their names in URLs. */
-function asTexts(options) {
-  const nameInUrl = (name) => name.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`)
-  const texts = Object.entries(options).map(([name, value]) => [nameInUrl(name), String(value)])
-  return Object.fromEntries(texts)
 }
 
 /** Throws any error but `ClosedError`, because an ending process closes all clients by itself. */
@@ -117,8 +79,9 @@ class Client {
   }
 
   #lock(names, options) {
-    const given = check.options(options, LOCK_OPTIONS)
-    const native = callSync(() => this.#native.lock(names, asTexts(given)))
+    const table = optionTable('lock')
+    const given = table.read(options)
+    const native = callSync(() => this.#native.lock(names, table.asTexts(given)))
     return new Lock(check.INTERNAL, native, this, names, given)
   }
 

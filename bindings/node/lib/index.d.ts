@@ -102,8 +102,8 @@ export interface LockOptions {
    * exclusive lock are fair, a client's next caller waits for the holder and at most two more
    * callers of each other client, which isn't FIFO across clients. By default, clients take turns,
    * which is faster under contention: a release passes the lock to this client's next waiter, for
-   * up to 16 callers or 100 ms. Readers, semaphores, and locks with `minHold` or without renewals
-   * are always fair, as are all locks on `file:` and `memory:`.
+   * a short turn (`core/docs/guarantees.md`). Readers, semaphores, and locks with `minHold` or
+   * without renewals are always fair, as are all locks on `file:` and `memory:`.
    */
   fair?: boolean
   /** A short text that `inspect` shows; default: host, process id, language. */
@@ -297,8 +297,8 @@ export class Lock {
   /**
    * Waits for the lock, and keeps the process alive meanwhile.
    *
-   * In a burst, or with a slow or unreachable server, each name can take the longer of the timeout
-   * (30 s for 0) and the request timeout, plus one request timeout, and may get UnavailableError.
+   * A burst of calls or a slow server can delay the end of the wait, within the bounds in
+   * `core/docs/api.md`, and may cause an UnavailableError.
    * In an outage, the call retries until its timeout, or for 30 s without one.
    *
    * Rejects with LockTimeoutError, UnavailableError, AuthFailedError, ConflictError,

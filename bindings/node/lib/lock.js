@@ -6,7 +6,7 @@ const native = require('./native.js')
 const check = require('./arguments.js')
 const { bridge, call, callSync } = require('./calls.js')
 const { removeAbortListener } = require('./dispose.js')
-const { Lease, leaseSource, releaseOrWarn, using } = require('./lease.js')
+const { Lease, leaseSource, releaseAtEnd, using } = require('./lease.js')
 const { activeTrace, link } = require('./tracing.js')
 
 const ACQUIRE_OPTIONS = { timeout: check.number, signal: check.signal }
@@ -60,7 +60,7 @@ class Lock {
       removeAbortListener(listener)
     }
     if (signal.aborted) {
-      lease.abandon()
+      lease.discard()
       throw signal.reason
     }
     return new Lease(check.INTERNAL, lease, this.#client)
@@ -102,8 +102,8 @@ class Lock {
       native: this.#native,
       acquire: async (timeout, signal) =>
         leaseSource(await this.acquire({ timeout, signal }), { endsWithCall: true }),
-      // An error after the commit would make the caller repeat the transaction.
-      release: ({ lease }) => releaseOrWarn(lease),
+      // This never throws, or the caller would repeat a committed transaction. The core logs a loss.
+      release: ({ lease }) => releaseAtEnd(lease),
       subset: (names) => this.#client.lockAll(names, this.#options).#source(),
     }
   }

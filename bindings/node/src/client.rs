@@ -3,7 +3,7 @@
 use std::future::pending;
 use std::sync::Arc;
 
-use fencelock_shared::javascript::{Options, client_options, lock_options};
+use fencelock_shared::arguments::{self, client_options, lock_options};
 use fencelock_shared::model::ToModel;
 use fencelock_shared::{OpenClient, panic};
 use napi::Env;
@@ -21,10 +21,16 @@ pub(crate) fn connect(
     bridge: &Bridge,
     blocking: bool,
     url: Option<String>,
-    options: Options,
+    options: Vec<String>,
 ) -> Result<CallResult, NativeError> {
-    let options = client_options("node", options).map_err(|e| to_native_error(&e))?;
+    let options = client_options("node", &options).map_err(|e| to_native_error(&e))?;
     bridge.run(env, blocking, Call::new(OpenClient::connect(url, options)))
+}
+
+/// Returns JSON with the names and the kinds of all options.
+#[napi]
+pub(crate) fn option_kinds() -> String {
+    arguments::option_kinds()
 }
 
 /// The native part of JavaScript's `Client`.
@@ -35,8 +41,8 @@ pub struct Client(pub(crate) Arc<OpenClient>);
 impl Client {
     /// Creates a lock over one name or several. No I/O.
     #[napi(catch_unwind)]
-    pub fn lock(&self, names: Vec<String>, options: Options) -> Result<Lock, NativeError> {
-        let lock = panic::catch(|| self.0.lock(names, lock_options(options)?));
+    pub fn lock(&self, names: Vec<String>, options: Vec<String>) -> Result<Lock, NativeError> {
+        let lock = panic::catch(|| self.0.lock(names, lock_options(&options)?));
         Ok(Lock(lock.map_err(|e| to_native_error(&e))?))
     }
 
@@ -101,7 +107,7 @@ impl Client {
         name: String,
         token: String,
     ) -> Result<CallResult, NativeError> {
-        let token = fencelock_shared::arguments::token(&token).map_err(|e| to_native_error(&e))?;
+        let token = arguments::token(&token).map_err(|e| to_native_error(&e))?;
         bridge.run(env, false, Call::new(self.0.force_release_lease(name, token)))
     }
 

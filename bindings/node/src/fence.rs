@@ -1,45 +1,25 @@
 //! The core's protocol of a fenced transaction. `lib/fence/` carries out its actions.
 
-use fencelock::Result;
-use fencelock::fence::{self, DatabaseError, Options};
-use fencelock_shared::javascript::{self, millis};
+use fencelock::fence::{self, DatabaseError};
+use fencelock::{CallTimeout, Result};
+use fencelock_shared::arguments;
+use fencelock_shared::model::{ToModel, to_float_millis};
 use napi_derive::napi;
 
 use crate::errors::{NativeError, to_native_error};
 use crate::lease::Lease;
-
-/// The next thing to do, as data.
-#[napi(object, object_from_js = false)]
-#[derive(Default)]
-pub struct Action {
-    /// `execute`, `done`, `retry` or `rethrow`.
-    pub kind: &'static str,
-    /// The statement to execute, with `?` for each value.
-    pub sql: Option<String>,
-    /// The values of the statement.
-    pub values: Option<Vec<String>>,
-    /// The column whose value the statement reports.
-    pub column: Option<&'static str>,
-    /// The milliseconds to sleep before a retry.
-    pub delay: Option<f64>,
-    /// True if the retry needs a new lease.
-    pub release: Option<bool>,
-}
 
 /// The state of one fenced transaction, with its retries.
 #[napi]
 pub struct Fence(fence::Fence);
 
 impl Fence {
-    /// Converts the options of a call, and passes them to one of the core's constructors.
+    /// Converts the timeout of a call, and passes it to one of the core's constructors.
     pub(crate) fn new(
         timeout: Option<f64>,
-        evict_stale: bool,
-        make: impl FnOnce(Options) -> Result<fence::Fence>,
+        make: impl FnOnce(CallTimeout) -> Result<fence::Fence>,
     ) -> Result<Self, NativeError> {
-        let fence =
-            javascript::timeout(timeout).and_then(|timeout| make(Options { timeout, evict_stale }));
-        fence.map(Fence).map_err(|e| to_native_error(&e))
+        arguments::timeout(timeout).and_then(make).map(Fence).map_err(|e| to_native_error(&e))
     }
 }
 
@@ -48,25 +28,25 @@ impl Fence {
     /// Returns the remaining timeout in milliseconds, if there is one.
     #[napi(catch_unwind)]
     pub fn time_left(&self) -> Option<f64> {
-        self.0.time_left().map(millis)
+        self.0.time_left().map(to_float_millis)
     }
 
     /// Returns the milliseconds for getting a connection, if there is a limit.
     #[napi(catch_unwind)]
     pub fn pool_timeout(&self) -> Option<f64> {
-        self.0.pool_timeout().map(millis)
+        self.0.pool_timeout().map(to_float_millis)
     }
 
-    /// Throws the error for `poolTimeout`, `autocommit`, `snapshot` or `ended`.
+    /// Throws the error for `pool_timeout`, `autocommit`, `snapshot` or `ended`.
     #[napi(catch_unwind)]
     pub fn throw_error(&self, failure: String) -> Result<(), NativeError> {
-        let error = javascript::failure(&failure).map(|failure| self.0.error(failure));
+        let error = failure.parse().map(|failure| self.0.error(failure));
         Err(to_native_error(&error.unwrap_or_else(|unknown| unknown)))
     }
 
     /// Starts to check if the fence can join an open transaction.
     #[napi(catch_unwind)]
-    pub fn check_join(&mut self, dialect: String) -> Result<Action, NativeError> {
+    pub fn check_join(&mut self, dialect: String) -> Result<String, NativeError> {
         to_js(dialect.parse().and_then(|dialect| self.0.check_join(dialect)))
     }
 
@@ -77,14 +57,14 @@ impl Fence {
         lease: &Lease,
         dialect: String,
         start: String,
-    ) -> Result<Action, NativeError> {
-        let start = javascript::start(&start).map_err(|e| to_native_error(&e))?;
+    ) -> Result<String, NativeError> {
+        let start = start.parse().map_err(|e| to_native_error(&e))?;
         to_js(dialect.parse().and_then(|dialect| self.0.write(lease.core(), dialect, start)))
     }
 
     /// Starts the check before the commit. No driver of Node reports an idle connection.
     #[napi(catch_unwind)]
-    pub fn verify(&mut self) -> Result<Action, NativeError> {
+    pub fn verify(&mut self) -> Result<String, NativeError> {
         to_js(self.0.verify(false))
     }
 
@@ -96,7 +76,7 @@ impl Fence {
 
     /// Reports that a statement has succeeded, with the value of its column.
     #[napi(catch_unwind)]
-    pub fn executed(&mut self, value: Option<String>) -> Result<Action, NativeError> {
+    pub fn executed(&mut self, value: Option<String>) -> Result<String, NativeError> {
         to_js(self.0.executed(value.as_deref()))
     }
 
@@ -107,27 +87,12 @@ impl Fence {
         sqlstate: Option<String>,
         code: Option<i64>,
         message: String,
-    ) -> Result<Action, NativeError> {
+    ) -> Result<String, NativeError> {
         to_js(self.0.failed(&DatabaseError { sqlstate, code, message }))
     }
 }
 
-fn to_js(action: Result<fence::Action>) -> Result<Action, NativeError> {
-    Ok(match action.map_err(|e| to_native_error(&e))? {
-        fence::Action::Execute(statement) => Action {
-            kind: "execute",
-            sql: Some(statement.sql().to_owned()),
-            values: Some(statement.values().to_vec()),
-            column: statement.column(),
-            ..Action::default()
-        },
-        fence::Action::Retry { delay, release } => Action {
-            kind: "retry",
-            delay: Some(millis(delay)),
-            release: Some(release),
-            ..Action::default()
-        },
-        fence::Action::Done => Action { kind: "done", ..Action::default() },
-        fence::Action::Rethrow => Action { kind: "rethrow", ..Action::default() },
-    })
+/// Returns the JSON of a `model::Action`.
+fn to_js(action: Result<fence::Action>) -> Result<String, NativeError> {
+    action.map(|action| action.to_json()).map_err(|e| to_native_error(&e))
 }

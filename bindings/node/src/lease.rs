@@ -4,7 +4,7 @@
 use std::cell::Cell;
 
 use fencelock::{Error, ErrorKind, fence};
-use fencelock_shared::{javascript, operation, panic};
+use fencelock_shared::{arguments, operation, panic};
 use napi::Env;
 use napi::bindgen_prelude::BigInt;
 use napi_derive::napi;
@@ -73,7 +73,7 @@ impl Lease {
     /// Starts a transaction under this lease.
     #[napi(catch_unwind)]
     pub fn fence(&self, timeout: Option<f64>, evict_stale: bool) -> Result<Fence, NativeError> {
-        Fence::new(timeout, evict_stale, |options| fence::Fence::for_lease(&self.lease, options))
+        Fence::new(timeout, |timeout| fence::Fence::for_lease(&self.lease, timeout, evict_stale))
     }
 
     /// Returns true while the lock is yours.
@@ -116,7 +116,7 @@ impl Lease {
         bridge: &Bridge,
         ttl: Option<f64>,
     ) -> Result<CallResult, NativeError> {
-        let ttl = javascript::ttl(ttl).map_err(|e| to_native_error(&e))?;
+        let ttl = arguments::ttl(ttl).map_err(|e| to_native_error(&e))?;
         bridge.run(env, false, Call::new(self.lease.renew(ttl)))
     }
 
@@ -141,10 +141,9 @@ impl Lease {
 
     /// Releases a lease in the background, because its caller has cancelled the acquire.
     #[napi(catch_unwind)]
-    pub fn abandon(&self) {
+    pub fn discard(&self) {
         self.released.set(true);
-        self.lease.skip_min_hold();
-        self.lease.abandon();
+        self.lease.discard();
     }
 
     /// Waits for the end of the lease, and fails if it was lost. This doesn't keep the process
@@ -157,12 +156,10 @@ impl Lease {
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        if self.is_held() && self.lease.keep() {
-            tracing::warn!(
-                lock = ?self.lease.name(),
-                token = self.lease.token().get(),
-                "a forgotten lease is still held; release leases, or use `using`"
-            );
+        if !self.released.get()
+            && let Some(warning) = self.lease.keep("lock.using(…)")
+        {
+            tracing::warn!("{warning}");
         }
     }
 }

@@ -25,7 +25,7 @@ mod value;
 mod warnings;
 
 use fencelock::Histogram;
-use fencelock_shared::{exit, javascript, log, panic, runtime};
+use fencelock_shared::{arguments, exit, log, panic, runtime};
 use napi_derive::napi;
 
 use crate::errors::{NativeError, to_native_error};
@@ -71,5 +71,5 @@ pub fn buckets() -> Vec<f64> {
 /// Throws if the timeout of a wait is invalid.
 #[napi(catch_unwind)]
 pub fn check_timeout(timeout: Option<f64>) -> Result<(), NativeError> {
-    javascript::timeout(timeout).map(drop).map_err(|e| to_native_error(&e))
+    arguments::timeout(timeout).map(drop).map_err(|e| to_native_error(&e))
 }

@@ -1,7 +1,7 @@
 //! The native part of a lock.
 
 use fencelock::fence;
-use fencelock_shared::{javascript, operation};
+use fencelock_shared::{arguments, operation};
 use napi::Env;
 use napi_derive::napi;
 
@@ -25,10 +25,7 @@ impl Lock {
     /// Starts a transaction that acquires this lock. `timeout` overrides the lock's own.
     #[napi(catch_unwind)]
     pub fn fence(&self, timeout: Option<f64>, evict_stale: bool) -> Result<Fence, NativeError> {
-        Fence::new(timeout, evict_stale, |options| {
-            let timeout = options.timeout.or(self.0.timeout());
-            fence::Fence::for_lock(&self.0, fence::Options { timeout, ..options })
-        })
+        Fence::new(timeout, |timeout| fence::Fence::for_lock(&self.0, timeout, evict_stale))
     }
 
     /// Waits for the lock. `timeout` overrides the lock's own. `trace` comes from `tracing.js`.
@@ -42,8 +39,8 @@ impl Lock {
         cancel: Option<&Cancel>,
         trace: Option<String>,
     ) -> Result<CallResult, NativeError> {
-        let timeout = javascript::timeout(timeout).map_err(|e| to_native_error(&e))?;
-        let work = self.0.acquire(trace, timeout.into(), Cancel::cancelled(cancel));
+        let timeout = arguments::timeout(timeout).map_err(|e| to_native_error(&e))?;
+        let work = self.0.acquire(trace, timeout, Cancel::cancelled(cancel));
         bridge.run(env, blocking, Call::new(work))
     }
 

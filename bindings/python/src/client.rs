@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
+use fencelock::option_table::{CLIENT, LOCK};
 use fencelock::{ClientOptions, LockOptions};
-use fencelock_shared::arguments;
-use fencelock_shared::duration::{self, CLIENT_TIMEOUT_RANGE, LONGEST_TTL_RANGE};
 use fencelock_shared::model::ToModel;
 use fencelock_shared::{CancelToken, OpenClient, panic};
 use pyo3::prelude::*;
@@ -24,17 +23,8 @@ impl Client {
     fn connect(url: &Bound<'_, PyAny>, given: &Bound<'_, PyDict>) -> Result<Call, CallError> {
         let url = convert::maybe_text(url, "url")?;
         let mut options = ClientOptions::new().language("python");
-        for (name, value) in given.iter().filter(|(_, value)| !value.is_none()) {
-            let name = &convert::text(&name, "the name of an option")?;
-            let seconds = |expected| convert::seconds(&value, name, expected);
-            options = match name.as_str() {
-                "connect_timeout" => options.connect_timeout(seconds(CLIENT_TIMEOUT_RANGE)?),
-                "request_timeout" => options.request_timeout(seconds(CLIENT_TIMEOUT_RANGE)?),
-                "longest_ttl" => options.longest_ttl(seconds(LONGEST_TTL_RANGE)?),
-                "replicas" => options.set(name, &convert::integer_or_auto(&value, name)?)?,
-                "lazy" => options.lazy(convert::flag(&value, name)?),
-                _ => options.set(name, &convert::text(&value, name)?)?,
-            };
+        for option in given.iter().filter(|(_, value)| !value.is_none()) {
+            options = convert::option(&CLIENT, options, option)?;
         }
         Ok(Call::new(OpenClient::connect(url, options)))
     }
@@ -48,25 +38,8 @@ impl Client {
             names.iter().map(|name| convert::text(name, "name")).collect();
         let names = names?;
         let mut options = LockOptions::new();
-        for (name, value) in given {
-            let name = &convert::text(&name, "the name of an option")?;
-            let seconds = |expected| convert::seconds(&value, name, expected);
-            options = match name.as_str() {
-                "max_hold" | "min_hold" | "limit" | "metadata" | "group" if value.is_none() => {
-                    options
-                }
-                "ttl" => options.ttl(seconds(duration::TTL_RANGE)?),
-                "timeout" => options.timeout(convert::timeout(&value)?),
-                "renew" => options.renew(convert::flag(&value, name)?),
-                "fair" => options.fair(convert::flag(&value, name)?),
-                "max_hold" => options.max_hold(seconds(duration::MAX_HOLD_RANGE)?),
-                "min_hold" => options.min_hold(seconds(duration::MIN_HOLD_RANGE)?),
-                "limit" => options.limit(arguments::limit(convert::integer(&value, name)? as f64)?),
-                "shared" if convert::flag(&value, name)? => options.shared(),
-                "shared" => options,
-                "group" => options.group(convert::text(&value, name)?),
-                _ => options.metadata(convert::text(&value, name)?),
-            };
+        for option in given {
+            options = convert::option(&LOCK, options, option)?;
         }
         Ok(Lock(panic::catch(|| self.0.lock(names, options))?))
     }

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use fencelock::{Error, ErrorKind};
-use fencelock_shared::duration;
+use fencelock::option_table::{self, Kind, Table, Value};
+use fencelock::{CallTimeout, Error, ErrorKind};
 use pyo3::exceptions::{PyOverflowError, PyTypeError};
 use pyo3::prelude::*;
 use pyo3::types::{PyBool, PyInt, PyString};
@@ -12,41 +12,63 @@ use pyo3::types::{PyBool, PyInt, PyString};
 use crate::errors::CallError;
 use crate::interpreter;
 
+/// Sets an option of the core's table to a value of the option's kind.
+pub(crate) fn option<O: Default>(
+    table: &Table<O>,
+    options: O,
+    (name, value): (Bound<'_, PyAny>, Bound<'_, PyAny>),
+) -> Result<O, CallError> {
+    let name = name.cast::<PyString>().map_err(PyErr::from)?.to_str()?;
+    if value.is_none() && table.may_be_none(name) {
+        return Ok(options);
+    }
+    let value = match table.kind(name)? {
+        Kind::Time => Value::Seconds(seconds(&value, name)?),
+        Kind::Count => Value::Count(integer(&value, name)? as f64),
+        Kind::CountOrAuto => match (integer(&value, name), text(&value, name)) {
+            (Ok(count), _) => Value::Count(count as f64),
+            (_, Ok(word)) if word == "auto" => Value::Text(word),
+            _ => return Err(wrong_type(&value, name, "int or \"auto\"")),
+        },
+        Kind::Flag => Value::Flag(flag(&value, name)?),
+        Kind::Text => Value::Text(text(&value, name)?),
+    };
+    Ok(table.set(options, name, value)?)
+}
+
 /// Converts a number of seconds or a timedelta. It rejects a bool, because `acquire(timeout=False)`
 /// has a different meaning in other libraries.
-pub(crate) fn seconds(
-    value: &Bound<'_, PyAny>,
-    what: &str,
-    expected: &str,
-) -> Result<Duration, CallError> {
+fn seconds(value: &Bound<'_, PyAny>, what: &str) -> Result<f64, CallError> {
     if value.is_instance_of::<PyBool>() || value.is_instance_of::<PyString>() {
         return Err(wrong_type(value, what, "a number of seconds"));
     }
-    let number = match interpreter::float(value) {
-        Ok(number) => number,
+    match interpreter::float(value) {
+        Ok(number) => Ok(number),
         // An int that is too large for a float is still a number.
-        Err(error) if error.is_instance_of::<PyOverflowError>(value.py()) => f64::INFINITY,
+        Err(error) if error.is_instance_of::<PyOverflowError>(value.py()) => Ok(f64::INFINITY),
         Err(_) => interpreter::call(value.py(), "timedelta_seconds", (value,))?
             .extract::<Option<f64>>()?
-            .ok_or_else(|| wrong_type(value, what, "a number of seconds"))?,
-    };
-    Ok(duration::from_seconds(number, what, expected)?)
-}
-
-/// Converts a number of seconds, or `None`.
-pub(crate) fn maybe_seconds(
-    value: &Bound<'_, PyAny>,
-    what: &str,
-    expected: &str,
-) -> Result<Option<Duration>, CallError> {
-    if value.is_none() { Ok(None) } else { seconds(value, what, expected).map(Some) }
+            .ok_or_else(|| wrong_type(value, what, "a number of seconds")),
+    }
 }
 
 /// Converts the timeout of a wait. `None` = wait forever.
 pub(crate) fn timeout(value: &Bound<'_, PyAny>) -> Result<Option<Duration>, CallError> {
-    let limit = maybe_seconds(value, "timeout", "0 to 10 years, or None = forever")?;
-    fencelock::check_timeout(limit)?;
-    Ok(limit)
+    Ok(if value.is_none() {
+        None
+    } else {
+        Some(option_table::timeout(seconds(value, "timeout")?)?)
+    })
+}
+
+/// Converts a timeout that replaces the lock's, even if it is `None`.
+pub(crate) fn call_timeout(value: &Bound<'_, PyAny>) -> Result<CallTimeout, CallError> {
+    Ok(timeout(value)?.map_or(CallTimeout::Forever, CallTimeout::After))
+}
+
+/// Converts the ttl of a renewal. `None` = the lock's own.
+pub(crate) fn ttl(value: &Bound<'_, PyAny>) -> Result<Option<Duration>, CallError> {
+    Ok(if value.is_none() { None } else { Some(option_table::ttl(seconds(value, "ttl")?)?) })
 }
 
 pub(crate) fn text(value: &Bound<'_, PyAny>, what: &str) -> Result<String, CallError> {
@@ -72,13 +94,6 @@ pub(crate) fn integer(value: &Bound<'_, PyAny>, what: &str) -> Result<i128, Call
     }
     // This exceeds the limit of every option, so the number is rejected as too large.
     Ok(value.extract().unwrap_or(i128::MAX))
-}
-
-/// Returns an `int` or the string `"auto"` as text.
-pub(crate) fn integer_or_auto(value: &Bound<'_, PyAny>, what: &str) -> Result<String, CallError> {
-    let auto = text(value, what).ok().filter(|text| text == "auto");
-    auto.or_else(|| Some(integer(value, what).ok()?.to_string()))
-        .ok_or_else(|| wrong_type(value, what, "int or \"auto\""))
 }
 
 pub(crate) fn flag(value: &Bound<'_, PyAny>, what: &str) -> Result<bool, CallError> {

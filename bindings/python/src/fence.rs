@@ -1,7 +1,7 @@
 //! The native part of a fenced transaction. `fencelock.fence` carries out its actions.
 
-use fencelock::fence::{self, Action, DatabaseError, Failure, Options, Start};
-use pyo3::exceptions::PyValueError;
+use fencelock::fence::{self, DatabaseError};
+use fencelock_shared::model::ToModel;
 use pyo3::prelude::*;
 
 use crate::convert;
@@ -9,27 +9,8 @@ use crate::errors::{CallError, exception};
 use crate::lease::Lease;
 use crate::lock::Lock;
 
-/// An action as a plain Python value. `None` stands for `Done`.
-#[derive(IntoPyObject)]
-enum Step {
-    Execute(String, Vec<String>, Option<&'static str>),
-    Retry(f64, bool),
-    Rethrow(&'static str),
-}
-
-type NextStep = Result<Option<Step>, CallError>;
-
-fn step(action: fencelock::Result<Action>) -> NextStep {
-    Ok(match action? {
-        Action::Execute(statement) => {
-            let (sql, values) = (statement.sql().to_owned(), statement.values().to_vec());
-            Some(Step::Execute(sql, values, statement.column()))
-        }
-        Action::Done => None,
-        Action::Retry { delay, release } => Some(Step::Retry(delay.as_secs_f64(), release)),
-        Action::Rethrow => Some(Step::Rethrow("rethrow")),
-    })
-}
+/// The JSON of a `model::Action`.
+type Action = Result<String, CallError>;
 
 #[pyclass(module = "fencelock._native")]
 pub(crate) struct Fence(fence::Fence);
@@ -43,15 +24,13 @@ impl Fence {
         timeout: &Bound<'_, PyAny>,
         evict_stale: &Bound<'_, PyAny>,
     ) -> Result<Self, CallError> {
-        let options = Options {
-            timeout: convert::timeout(timeout)?,
-            evict_stale: convert::flag(evict_stale, "evict_stale")?,
-        };
+        let timeout = convert::call_timeout(timeout)?;
+        let evict_stale = convert::flag(evict_stale, "evict_stale")?;
         if let Ok(lock) = source.cast::<Lock>() {
-            return Ok(Fence(fence::Fence::for_lock(&lock.get().0, options)?));
+            return Ok(Fence(fence::Fence::for_lock(&lock.get().0, timeout, evict_stale)?));
         }
         let lease = source.cast::<Lease>().map_err(PyErr::from)?;
-        Ok(Fence(fence::Fence::for_lease(&lease.get().0, options)?))
+        Ok(Fence(fence::Fence::for_lease(&lease.get().0, timeout, evict_stale)?))
     }
 
     fn time_left(&self) -> Option<f64> {
@@ -63,45 +42,31 @@ impl Fence {
     }
 
     /// Returns the exception for a failure that the binding has detected.
-    fn error(&self, py: Python<'_>, failure: &str) -> PyResult<Py<PyAny>> {
-        let failure = match failure {
-            "pool_timeout" => Failure::PoolTimeout,
-            "autocommit" => Failure::Autocommit,
-            "snapshot" => Failure::Snapshot,
-            "ended" => Failure::Ended,
-            "read_only" => Failure::ReadOnly,
-            _ => return Err(PyValueError::new_err(format!("unknown failure {failure:?}"))),
-        };
-        Ok(exception(py, &self.0.error(failure)).into_value(py).into_any())
+    fn error(&self, py: Python<'_>, failure: &str) -> Result<Py<PyAny>, CallError> {
+        Ok(exception(py, &self.0.error(failure.parse()?)).into_value(py).into_any())
     }
 
-    fn check_join(&mut self, dialect: &str) -> NextStep {
-        step(self.0.check_join(dialect.parse()?))
+    fn check_join(&mut self, dialect: &str) -> Action {
+        Ok(self.0.check_join(dialect.parse()?)?.to_json())
     }
 
-    fn write(&mut self, lease: &Lease, dialect: &str, start: &str) -> NextStep {
-        let start = match start {
-            "own" => Start::Own,
-            "unverified" => Start::Unverified,
-            "joined" => Start::Joined,
-            _ => return Err(PyValueError::new_err(format!("unknown start {start:?}")).into()),
-        };
-        step(self.0.write(&lease.0, dialect.parse()?, start))
+    fn write(&mut self, lease: &Lease, dialect: &str, start: &str) -> Action {
+        Ok(self.0.write(&lease.0, dialect.parse()?, start.parse()?)?.to_json())
     }
 
-    fn verify(&mut self, is_idle: bool) -> NextStep {
-        step(self.0.verify(is_idle))
+    fn verify(&mut self, is_idle: bool) -> Action {
+        Ok(self.0.verify(is_idle)?.to_json())
     }
 
     fn finish(&mut self) {
         self.0.finish();
     }
 
-    fn executed(&mut self, value: Option<&str>) -> NextStep {
-        step(self.0.executed(value))
+    fn executed(&mut self, value: Option<&str>) -> Action {
+        Ok(self.0.executed(value)?.to_json())
     }
 
-    fn failed(&mut self, sqlstate: Option<String>, code: Option<i64>, message: String) -> NextStep {
-        step(self.0.failed(&DatabaseError { sqlstate, code, message }))
+    fn failed(&mut self, sqlstate: Option<String>, code: Option<i64>, message: String) -> Action {
+        Ok(self.0.failed(&DatabaseError { sqlstate, code, message })?.to_json())
     }
 }

@@ -35,11 +35,8 @@ impl Lock {
         timeout: &Bound<'_, PyAny>,
         trace: Option<String>,
     ) -> Result<Call, CallError> {
-        let timeout = if use_lock_timeout {
-            CallTimeout::NotGiven
-        } else {
-            convert::timeout(timeout)?.map_or(CallTimeout::Forever, CallTimeout::After)
-        };
+        let timeout =
+            if use_lock_timeout { CallTimeout::NotGiven } else { convert::call_timeout(timeout)? };
         let cancel = CancelToken::default();
         let work = self.0.acquire(trace, timeout, cancel.cancelled());
         Ok(Call::interruptible(cancel, work))

@@ -5,8 +5,6 @@
 
 pub mod arguments;
 pub mod codes;
-pub mod duration;
-pub mod javascript;
 pub mod model;
 pub mod subscriber;
 

@@ -1,4 +1,4 @@
-//! Lock info, statistics and guarantees, in the form in which every binding gets them.
+//! Lock info, statistics, guarantees and the fence's actions, as every binding gets them.
 //!
 //! Python, Node and Java read this model as JSON and fill their own types by field name. C's
 //! getters read it directly, and uniffi exports it as records. The command prints it with `--json`,
@@ -12,11 +12,20 @@
 
 use std::collections::BTreeMap;
 use std::error::Error as _;
+use std::time::Duration;
 
-use fencelock::Token;
+use fencelock::{Token, fence};
 use serde::{Deserialize, Serialize};
 
-use crate::duration::to_millis;
+/// Returns the whole milliseconds of a duration, at most `i64::MAX`.
+pub fn to_millis(time: Duration) -> i64 {
+    i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
+}
+
+/// Returns the milliseconds of a duration with their fraction.
+pub fn to_float_millis(time: Duration) -> f64 {
+    time.as_secs_f64() * 1e3
+}
 
 #[derive(Clone, Copy, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -96,6 +105,18 @@ pub struct ErrorInfo {
     pub cause: Option<String>,
     pub holder: Option<HolderInfo>,
     pub ahead: Option<u32>,
+}
+
+/// The next step of a fenced transaction. `kind` is `execute`, `retry`, `done` or `rethrow`. The
+/// first kind uses the next three fields, and the second kind the last two.
+#[derive(Debug, Default, Serialize)]
+pub struct Action {
+    pub kind: &'static str,
+    pub sql: String,
+    pub values: Vec<String>,
+    pub column: Option<&'static str>,
+    pub delay_ms: f64,
+    pub release: bool,
 }
 
 /// Converts a type of the core to its counterpart in this module.
@@ -221,7 +242,26 @@ impl ToModel for fencelock::Bucket {
         Bucket {
             up_to_ms: self.up_to.map(to_millis),
             count: self.count,
-            sum_ms: self.sum.as_secs_f64() * 1000.0,
+            sum_ms: to_float_millis(self.sum),
+        }
+    }
+}
+
+impl ToModel for fence::Action {
+    type Model = Action;
+
+    fn to_model(&self) -> Action {
+        let of = |kind| Action { kind, ..Action::default() };
+        match self {
+            Self::Execute(it) => {
+                let (sql, values) = (it.sql().to_owned(), it.values().to_vec());
+                Action { sql, values, column: it.column(), ..of("execute") }
+            }
+            &Self::Retry { delay, release } => {
+                Action { delay_ms: to_float_millis(delay), release, ..of("retry") }
+            }
+            Self::Done => of("done"),
+            Self::Rethrow => of("rethrow"),
         }
     }
 }

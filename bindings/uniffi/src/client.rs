@@ -1,28 +1,15 @@
 //! A client.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
-use fencelock::Result;
 use fencelock_shared::OpenClient;
-use fencelock_shared::duration::{CLIENT_TIMEOUT_RANGE, from_seconds};
+use fencelock_shared::arguments::{client_options, lock_options};
 use fencelock_shared::model::{Guarantee, LockInfo, Stats, ToModel};
 
 use crate::call::{run, run_detached};
 use crate::error::FencelockError;
-use crate::lock::{Lock, LockOptions};
+use crate::lock::Lock;
 use crate::pending::{AcquireMode, PendingAcquire, PendingConnect};
-
-/// Options of a client. A missing option has its default.
-#[derive(Clone, Default, uniffi::Record)]
-pub struct ClientOptions {
-    /// The connect timeout in seconds.
-    pub connect_timeout: Option<f64>,
-    /// The request timeout in seconds.
-    pub request_timeout: Option<f64>,
-    /// The other options by their names in URLs.
-    pub texts: HashMap<String, String>,
-}
 
 /// The connections to one backend.
 #[derive(uniffi::Object)]
@@ -34,9 +21,9 @@ pub struct Client {
 #[uniffi::export]
 pub fn connect(
     url: Option<String>,
-    options: ClientOptions,
-) -> std::result::Result<Arc<PendingConnect>, FencelockError> {
-    Ok(PendingConnect::new(url, options.into_core()?))
+    options: Vec<String>,
+) -> Result<Arc<PendingConnect>, FencelockError> {
+    Ok(PendingConnect::new(url, client_options("kotlin", &options)?))
 }
 
 #[uniffi::export]
@@ -45,9 +32,9 @@ impl Client {
     pub fn lock(
         &self,
         names: Vec<String>,
-        options: LockOptions,
-    ) -> std::result::Result<Arc<Lock>, FencelockError> {
-        let lock = self.client.lock(names, options.into_core()?)?;
+        options: Vec<String>,
+    ) -> Result<Arc<Lock>, FencelockError> {
+        let lock = self.client.lock(names, lock_options(&options)?)?;
         Ok(Arc::new(Lock { lock }))
     }
 
@@ -57,19 +44,19 @@ impl Client {
     }
 
     /// Returns the state of one name in the backend.
-    pub async fn inspect(&self, name: String) -> std::result::Result<LockInfo, FencelockError> {
+    pub async fn inspect(&self, name: String) -> Result<LockInfo, FencelockError> {
         #[cfg(debug_assertions)]
         crate::test_hooks::fail_on_request(&name).await?;
         Ok(run(self.client.inspect(name)).await?.to_model())
     }
 
     /// Returns all locks that are held or waited for.
-    pub async fn list(&self) -> std::result::Result<Vec<LockInfo>, FencelockError> {
+    pub async fn list(&self) -> Result<Vec<LockInfo>, FencelockError> {
         Ok(run(self.client.list()).await?.to_model())
     }
 
     /// Returns the guarantees of the deployment, as reported by its servers.
-    pub async fn guarantees(&self) -> std::result::Result<Vec<Guarantee>, FencelockError> {
+    pub async fn guarantees(&self) -> Result<Vec<Guarantee>, FencelockError> {
         Ok(run(self.client.guarantees()).await?.to_model())
     }
 
@@ -79,7 +66,7 @@ impl Client {
     }
 
     /// Revokes all leases of a name. Returns false if there were none.
-    pub async fn force_release(&self, name: String) -> std::result::Result<bool, FencelockError> {
+    pub async fn force_release(&self, name: String) -> Result<bool, FencelockError> {
         run(self.client.force_release(name)).await
     }
 
@@ -88,37 +75,13 @@ impl Client {
         &self,
         name: String,
         token: u64,
-    ) -> std::result::Result<bool, FencelockError> {
+    ) -> Result<bool, FencelockError> {
         run(self.client.force_release_lease(name, token)).await
     }
 
     /// Ends all waits, and with `force` also releases all leases. It isn't named `close`, because
     /// uniffi's Kotlin code uses that name for freeing this object.
-    pub async fn shutdown(&self, force: bool) -> std::result::Result<(), FencelockError> {
+    pub async fn shutdown(&self, force: bool) -> Result<(), FencelockError> {
         run_detached(self.client.close(force)).await
-    }
-}
-
-impl ClientOptions {
-    fn into_core(self) -> Result<fencelock::ClientOptions> {
-        let mut options = fencelock::ClientOptions::new().language("kotlin");
-        if let Some(seconds) = self.connect_timeout {
-            options = options.connect_timeout(from_seconds(
-                seconds,
-                "connect_timeout",
-                CLIENT_TIMEOUT_RANGE,
-            )?);
-        }
-        if let Some(seconds) = self.request_timeout {
-            options = options.request_timeout(from_seconds(
-                seconds,
-                "request_timeout",
-                CLIENT_TIMEOUT_RANGE,
-            )?);
-        }
-        for (name, value) in &self.texts {
-            options = options.set(name, value)?;
-        }
-        Ok(options)
     }
 }

@@ -86,8 +86,8 @@ impl Lease {
         run_detached(self.lease.release(false)).await
     }
 
-    /// Releases the lock like `release`, but doesn't wait for the end of an outage.
-    pub async fn release_after_block(&self) -> Result<(), FencelockError> {
+    /// Releases the lock like `release`, but only fails for a loss, and doesn't outlast an outage.
+    pub async fn end_block(&self) -> Result<(), FencelockError> {
         run_detached(self.lease.release(true)).await
     }
 
@@ -100,13 +100,10 @@ impl Lease {
 impl Drop for Lease {
     fn drop(&mut self) {
         // The garbage collector must not release a lease, because the work may still run.
-        let forgotten = self.lease.is_held() && !self.release_on_drop.load(Ordering::Acquire);
-        if forgotten && self.lease.keep() {
-            tracing::warn!(
-                lock = %self.lease.name(),
-                token = self.lease.token().get(),
-                "nothing refers to this lease any more, and it was not released; without maxHold or a fixed ttl, it is held until you call forceClose() or the JVM exits",
-            );
+        if !*self.release_on_drop.get_mut()
+            && let Some(warning) = self.lease.keep("lock.withLock { … }")
+        {
+            tracing::warn!("{warning}");
         }
     }
 }

@@ -5,11 +5,12 @@
 //! lease or a client. The call stores the result here, and the host takes it with a plain call,
 //! which can't be cancelled.
 
+use std::future::pending;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 
+use fencelock::CallTimeout;
 use fencelock_shared::model::{ErrorInfo, HolderInfo, ToModel};
-use fencelock_shared::{CancelToken, OpenClient, operation};
+use fencelock_shared::{OpenClient, operation};
 
 use crate::call::run;
 use crate::client::Client;
@@ -38,7 +39,6 @@ impl<T> ResultSlot<T> {
 #[derive(uniffi::Object)]
 pub struct PendingAcquire {
     mode: AcquireMode,
-    cancel: CancelToken,
     lease: ResultSlot<operation::Lease>,
     timeout_info: ResultSlot<TimeoutInfo>,
 }
@@ -55,15 +55,14 @@ pub struct TimeoutInfo {
 /// A single attempt, a wait with an optional timeout, or the resume of a detached lease.
 pub(crate) enum AcquireMode {
     Once(operation::Lock),
-    Wait(operation::Lock, Option<Duration>),
+    Wait(operation::Lock, CallTimeout),
     Resume(Arc<OpenClient>, String),
 }
 
 impl PendingAcquire {
     pub(crate) fn new(mode: AcquireMode) -> Arc<Self> {
-        let (cancel, lease, timeout_info) =
-            (CancelToken::default(), ResultSlot::empty(), ResultSlot::empty());
-        Arc::new(PendingAcquire { mode, cancel, lease, timeout_info })
+        let (lease, timeout_info) = (ResultSlot::empty(), ResultSlot::empty());
+        Arc::new(PendingAcquire { mode, lease, timeout_info })
     }
 }
 
@@ -75,11 +74,10 @@ impl PendingAcquire {
         let lease = match &self.mode {
             AcquireMode::Once(lock) => run(lock.try_acquire(None)).await?,
             AcquireMode::Resume(client, detached) => {
-                Some(run(client.resume(detached.clone(), None, self.cancel.cancelled())).await?)
+                Some(run(client.resume(detached.clone(), None, pending())).await?)
             }
             AcquireMode::Wait(lock, limit) => {
-                let outcome =
-                    run(lock.acquire(None, (*limit).into(), self.cancel.cancelled())).await;
+                let outcome = run(lock.acquire(None, *limit, pending())).await;
                 if let Err(FencelockError::Timeout(error)) = &outcome {
                     let ErrorInfo { holder, ahead, .. } = error.to_model();
                     self.timeout_info.put(Some(TimeoutInfo { holder, ahead }));
@@ -100,12 +98,6 @@ impl PendingAcquire {
     /// Returns the holder and the queue position after a timeout. Later calls return `None`.
     pub fn timeout_info(&self) -> Option<TimeoutInfo> {
         self.timeout_info.take()
-    }
-
-    /// Makes the wait fail with `Cancelled`, and releases a lease that the host hasn't taken.
-    pub fn cancel(&self) {
-        self.cancel.cancel();
-        drop(self.lease.take());
     }
 }
 

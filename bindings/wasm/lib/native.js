@@ -226,14 +226,14 @@ class Lease extends Handle {
   }
 
   release(_, isBlocking, endsBlock) {
-    const id = this.begin(endsBlock ? 'releaseAfterBlock' : 'release')
+    const id = this.begin(endsBlock ? 'endBlock' : 'release')
     // The call continues anyway, so that the lock doesn't stay held.
     rejectBlocking(isBlocking, 'await lease.release()')
     return id
   }
 
   /** Releases a lease in the background, because its caller has cancelled the acquire. */
-  abandon() {
+  discard() {
     if (this.instance.failure) return
     this.call('skipMinHold')
     this.begin('release')
@@ -258,15 +258,15 @@ class Fence extends Handle {
   }
 
   checkJoin(dialect) {
-    return this.#action('checkJoin', dialect)
+    return this.call('checkJoin', dialect)
   }
 
   write(lease, dialect, start) {
-    return this.#action('write', lease.handle, dialect, start)
+    return this.call('write', lease.handle, dialect, start)
   }
 
   verify() {
-    return this.#action('verify')
+    return this.call('verify')
   }
 
   finish() {
@@ -274,17 +274,12 @@ class Fence extends Handle {
   }
 
   executed(value) {
-    return this.#action('executed', value?.toWellFormed())
+    return this.call('executed', value?.toWellFormed())
   }
 
   failed(sqlstate, code, message) {
     const known = Number.isSafeInteger(code) ? code : undefined
-    return this.#action('failed', sqlstate, known, message.toWellFormed())
-  }
-
-  #action(...call) {
-    const action = this.call(...call)
-    return { ...action, column: action.column ?? undefined }
+    return this.call('failed', sqlstate, known, message.toWellFormed())
   }
 }
 
@@ -293,6 +288,7 @@ module.exports = {
   Cancel,
   connect,
   checkTimeout: (timeout) => sharedInstance().call('checkTimeout', time(timeout)),
+  optionKinds: () => new Instance(compiled, listener).call('optionKinds'),
   /** Does nothing. A release would need the event loop, which no longer runs at exit. */
   beginExit() {},
   /** Sets the compiled module. The entry of each host calls this. */

@@ -7,11 +7,10 @@ use std::error::Error as _;
 use std::future::pending;
 use std::rc::Rc;
 
-use fencelock::fence::{self, Action, DatabaseError};
-use fencelock::{Client, Error, Lease, Lock, Result};
-use fencelock_shared::javascript::{self, Options, millis};
-use fencelock_shared::model::ToModel;
-use fencelock_shared::unless_taken;
+use fencelock::fence::{self, DatabaseError};
+use fencelock::{CallTimeout, Client, Error, Lease, Lock, Result};
+use fencelock_shared::model::{ToModel, to_float_millis};
+use fencelock_shared::{arguments, unless_taken};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
@@ -24,6 +23,8 @@ type Handle = u64;
 type CallId = u64;
 /// A time in milliseconds, as a text.
 type Timeout = Option<String>;
+/// The name of each option, followed by its value.
+type Options = Vec<String>;
 type Fence = RefCell<fence::Fence>;
 
 /// A call and its arguments. JavaScript sends `{"name": [arguments]}`.
@@ -31,6 +32,7 @@ type Fence = RefCell<fence::Fence>;
 #[serde(rename_all = "camelCase")]
 pub(crate) enum Call {
     CheckTimeout((Timeout,)),
+    OptionKinds(),
     /// Frees an object that JavaScript has collected.
     Free((Handle,)),
 
@@ -58,7 +60,7 @@ pub(crate) enum Call {
     Renew(CallId, Handle, Timeout),
     Detach(CallId, Handle),
     Release(CallId, Handle),
-    ReleaseAfterBlock(CallId, Handle),
+    EndBlock(CallId, Handle),
     SkipMinHold((Handle,)),
     Ended(CallId, Handle),
 
@@ -87,14 +89,15 @@ pub(crate) fn make(call: Call) -> Result<Value> {
     let (client, lease, fence) = (get::<Client>, get::<Lease>, get::<Fence>);
     Ok(match call {
         Call::CheckTimeout((time,)) => timeout(time).map(|_| Value::Null)?,
+        Call::OptionKinds() => arguments::option_kinds().into(),
         Call::Free((handle,)) => free(handle),
 
         Call::Connect(id, url, options) => {
-            let options = javascript::client_options("wasm", options)?;
+            let options = arguments::client_options("wasm", &options)?;
             begin(id, async move { Ok(add(Client::connect_with(&url, options).await?)) })
         }
         Call::Lock(of, names, options) => {
-            let lock = client(of).lock_all_with(names, javascript::lock_options(options)?)?;
+            let lock = client(of).lock_all_with(names, arguments::lock_options(&options)?)?;
             json!({ "name": lock.name().to_owned(), "handle": add(lock) })
         }
         Call::Inspect(id, of, name) => {
@@ -109,7 +112,7 @@ pub(crate) fn make(call: Call) -> Result<Value> {
             begin_on(id, of, async move |it: &Client| it.force_release(&name).await)
         }
         Call::ForceReleaseLease(id, of, name, token) => {
-            let token = fencelock_shared::arguments::token(&token)?;
+            let token = arguments::token(&token)?;
             begin_on(id, of, async move |it: &Client| it.force_release_lease(&name, token).await)
         }
         Call::Close(id, of, force) => begin_on(id, of, async move |it: &Client| {
@@ -127,7 +130,7 @@ pub(crate) fn make(call: Call) -> Result<Value> {
             let (time, cancel) = (timeout(time)?, CancellationToken::new());
             WAITS.with_borrow_mut(|waits| waits.insert(id, cancel.clone()));
             begin(id, async move {
-                let lease = lock.acquire_unless(time.into(), cancel.cancelled()).await;
+                let lease = lock.acquire_unless(time, cancel.cancelled()).await;
                 WAITS.with_borrow_mut(|waits| waits.remove(&id));
                 lease.map(add_lease)
             })
@@ -145,21 +148,17 @@ pub(crate) fn make(call: Call) -> Result<Value> {
 
         Call::State((of,)) => {
             let lease = lease(of);
-            let remaining = millis(lease.remaining());
+            let remaining = to_float_millis(lease.remaining());
             json!({ "held": lease.is_held(), "lost": lease.is_lost(), "remaining": remaining })
         }
         Call::Check((of,)) => lease(of).check()?.into(),
-        Call::Renew(id, of, ttl) => {
-            match javascript::ttl(ttl.as_deref().map(javascript::number))? {
-                Some(ttl) => begin_on(id, of, async move |it: &Lease| it.renew_for(ttl).await),
-                None => begin_on(id, of, async |it: &Lease| it.renew().await),
-            }
-        }
+        Call::Renew(id, of, ttl) => match arguments::ttl(number(ttl))? {
+            Some(ttl) => begin_on(id, of, async move |it: &Lease| it.renew_for(ttl).await),
+            None => begin_on(id, of, async |it: &Lease| it.renew().await),
+        },
         Call::Detach(id, of) => begin_on(id, of, async |it: &Lease| it.detach().await),
         Call::Release(id, of) => begin_on(id, of, async |it: &Lease| it.release().await),
-        Call::ReleaseAfterBlock(id, of) => {
-            begin_on(id, of, async |it: &Lease| it.release_after_block().await)
-        }
+        Call::EndBlock(id, of) => begin_on(id, of, async |it: &Lease| it.end_block().await),
         Call::SkipMinHold((of,)) => {
             lease(of).skip_min_hold();
             Value::Null
@@ -167,29 +166,27 @@ pub(crate) fn make(call: Call) -> Result<Value> {
         Call::Ended(id, of) => begin(id, lease(of).watch().outcome()),
 
         Call::Fence(of, time, evict_stale) => {
-            add(Fence::new(new_fence(of, fence::Options { timeout: timeout(time)?, evict_stale })?))
-                .into()
+            let made = match find::<Lock>(of) {
+                Some(lock) => fence::Fence::for_lock(&lock, timeout(time)?, evict_stale),
+                None => fence::Fence::for_lease(&lease(of), timeout(time)?, evict_stale),
+            };
+            add(Fence::new(made?)).into()
         }
-        Call::TimeLeft((of,)) => fence(of).borrow().time_left().map(millis).into(),
-        Call::PoolTimeout((of,)) => fence(of).borrow().pool_timeout().map(millis).into(),
-        Call::ThrowError(of, word) => {
-            return Err(fence(of).borrow().error(javascript::failure(&word)?));
-        }
-        Call::CheckJoin(of, dialect) => {
-            action(fence(of).borrow_mut().check_join(dialect.parse()?)?)
-        }
+        Call::TimeLeft((of,)) => fence(of).borrow().time_left().map(to_float_millis).into(),
+        Call::PoolTimeout((of,)) => fence(of).borrow().pool_timeout().map(to_float_millis).into(),
+        Call::ThrowError(of, failure) => return Err(fence(of).borrow().error(failure.parse()?)),
+        Call::CheckJoin(of, dialect) => json(fence(of).borrow_mut().check_join(dialect.parse()?)?),
         Call::Write(of, held, dialect, start) => {
-            let (dialect, start) = (dialect.parse()?, javascript::start(&start)?);
-            action(fence(of).borrow_mut().write(&lease(held), dialect, start)?)
+            json(fence(of).borrow_mut().write(&lease(held), dialect.parse()?, start.parse()?)?)
         }
-        Call::Verify((of,)) => action(fence(of).borrow_mut().verify(false)?),
+        Call::Verify((of,)) => json(fence(of).borrow_mut().verify(false)?),
         Call::Finish((of,)) => {
             fence(of).borrow_mut().finish();
             Value::Null
         }
-        Call::Executed(of, value) => action(fence(of).borrow_mut().executed(value.as_deref())?),
+        Call::Executed(of, value) => json(fence(of).borrow_mut().executed(value.as_deref())?),
         Call::Failed(of, sqlstate, code, message) => {
-            action(fence(of).borrow_mut().failed(&DatabaseError { sqlstate, code, message })?)
+            json(fence(of).borrow_mut().failed(&DatabaseError { sqlstate, code, message })?)
         }
     })
 }
@@ -249,11 +246,7 @@ fn get<T: Any>(handle: Handle) -> Rc<T> {
 /// Frees an object. A held lease stays, because the work under the lock may still be running.
 fn free(handle: Handle) -> Value {
     if let Some(lease) = find::<Lease>(handle).filter(|lease| lease.is_held()) {
-        tracing::warn!(
-            lock = ?lease.name(),
-            token = lease.token().get(),
-            "a forgotten lease is still held; release leases, or use `using`"
-        );
+        tracing::warn!("{}", lease.forgotten_warning("lock.using(…)"));
         executor::spawn(Box::pin(async move { _ = lease.ended().await }));
     }
     OBJECTS.with_borrow_mut(|objects| objects.remove(&handle)).is_some().into()
@@ -272,30 +265,15 @@ fn add_lease(lease: Lease) -> Value {
     fields
 }
 
-fn new_fence(of: Handle, options: fence::Options) -> Result<fence::Fence> {
-    let Some(lock) = find::<Lock>(of) else {
-        return fence::Fence::for_lease(&get::<Lease>(of), options);
-    };
-    fence::Fence::for_lock(
-        &lock,
-        fence::Options { timeout: options.timeout.or(lock.timeout()), ..options },
-    )
+fn timeout(time: Timeout) -> Result<CallTimeout> {
+    arguments::timeout(number(time))
 }
 
-fn timeout(time: Timeout) -> Result<Option<std::time::Duration>> {
-    javascript::timeout(time.as_deref().map(javascript::number))
+/// Reads a number that JavaScript's `String` has written.
+fn number(time: Timeout) -> Option<f64> {
+    time.map(|text| text.parse().unwrap_or(f64::NAN))
 }
 
-fn action(action: Action) -> Value {
-    match action {
-        Action::Execute(statement) => {
-            let (sql, values, column) = (statement.sql(), statement.values(), statement.column());
-            json!({ "kind": "execute", "sql": sql, "values": values, "column": column })
-        }
-        Action::Retry { delay, release } => {
-            json!({ "kind": "retry", "delay": millis(delay), "release": release })
-        }
-        Action::Done => json!({ "kind": "done" }),
-        Action::Rethrow => json!({ "kind": "rethrow" }),
-    }
+fn json(action: fence::Action) -> Value {
+    action.to_json().into()
 }

@@ -8,24 +8,19 @@ use super::reloaded::anchor;
 use super::replicas::Replicas;
 use super::slips::check_place;
 use crate::error::{Error, ErrorKind, Result};
-use crate::limits::{MAX_CREDENTIAL_BYTES, MAX_PATH_BYTES, check_size};
 use crate::name::Name;
-use crate::options::{ClientOptions, NodeLayout, TTL_RANGE};
+use crate::options::range::show;
+use crate::options::table::{CLIENT, TTLS};
+use crate::options::{ClientOptions, NodeLayout};
 use crate::protocol::timing::PollSchedule;
 use crate::runtime::resolver::Resolver;
 use crate::runtime::system::{host_name, process_id};
 
-const CLIENT_TIMEOUT_RANGE: std::ops::RangeInclusive<Duration> =
-    Duration::from_millis(1)..=Duration::from_secs(3600);
 /// The default ignores the URL's database, so that one name is one lock for all services.
 const DEFAULT_COLLECTION: &str = "fencelock.locks";
 /// The default `request_timeout`. MongoDB's is longer, because its writes wait for replication.
 const DEFAULT_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const DEFAULT_MONGODB_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-const MAX_REPLICAS: u32 = 100;
-/// The minimum for the `longest_ttl` option. With a smaller value, a Redis quorum server that loses
-/// its data twice could issue the same token again.
-const LONGEST_TTL_LOWER_BOUND: Duration = Duration::from_secs(3);
 
 /// The kind of backend that a URL selects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -165,27 +160,6 @@ impl std::fmt::Debug for Credentials {
 }
 
 impl ClientOptions {
-    /// Rejects a text above its limit, before a parser works on it or a message quotes it.
-    pub(crate) fn check_sizes(&self) -> Result<()> {
-        let text = |text: &Option<String>| text.as_ref().map_or(0, String::len);
-        let path = |path: &Option<PathBuf>| path.as_ref().map_or(0, |it| it.as_os_str().len());
-        [
-            ("prefix", text(&self.prefix), MAX_PATH_BYTES),
-            ("collection", text(&self.collection), MAX_PATH_BYTES),
-            ("root", text(&self.root), MAX_PATH_BYTES),
-            ("username", text(&self.login.user), MAX_CREDENTIAL_BYTES),
-            ("password", text(&self.login.password), MAX_CREDENTIAL_BYTES),
-            ("sentinel_user", text(&self.sentinel.user), MAX_CREDENTIAL_BYTES),
-            ("sentinel_password", text(&self.sentinel.password), MAX_CREDENTIAL_BYTES),
-            ("the path in password_file", path(&self.password_file), MAX_PATH_BYTES),
-            ("the path in tls_ca", path(&self.tls.ca), MAX_PATH_BYTES),
-            ("the path in tls_cert", path(&self.tls.cert), MAX_PATH_BYTES),
-            ("the path in tls_key", path(&self.tls.key), MAX_PATH_BYTES),
-        ]
-        .into_iter()
-        .try_for_each(|(what, size, limit)| check_size(what, size, limit))
-    }
-
     /// Rejects an ambiguous prefix, collection or root among the options that come next to a URL.
     pub(crate) fn reject_slips(&self) -> Result<()> {
         [("prefix", &self.prefix), ("collection", &self.collection), ("root", &self.root)]
@@ -221,16 +195,12 @@ impl ClientOptions {
                 )));
             }
         }
+        CLIENT.check_numbers(&self)?;
         let longest_ttl = match (backend_kind, self.longest_ttl) {
             (Quorum, longest) => longest.unwrap_or(Duration::from_secs(30)),
-            _ => *TTL_RANGE.end(),
+            _ => TTLS.max,
         };
-        if !(LONGEST_TTL_LOWER_BOUND..=*TTL_RANGE.end()).contains(&longest_ttl) {
-            return Err(Error::invalid(format!(
-                "longest_ttl is {longest_ttl:?}; expected 3 s to 24 h"
-            )));
-        }
-        let settings = Settings {
+        Ok(Settings {
             backend_kind,
             server: "the server".into(),
             resolver: Resolver::default(),
@@ -254,23 +224,7 @@ impl ClientOptions {
             sentinel: self.sentinel,
             lazy: self.lazy.unwrap_or(false),
             language: self.language.unwrap_or("rust"),
-        };
-        for (option, value) in [
-            ("connect_timeout", settings.connect_timeout),
-            ("request_timeout", settings.request_timeout),
-        ] {
-            if !CLIENT_TIMEOUT_RANGE.contains(&value) {
-                return Err(Error::invalid(format!("{option} is {value:?}; expected 1 ms to 1 h")));
-            }
-        }
-        if let Some(Replicas::Count(count)) = settings.replicas
-            && count > MAX_REPLICAS
-        {
-            return Err(Error::invalid(format!(
-                "replicas is {count}; expected auto, or 0 to {MAX_REPLICAS}"
-            )));
-        }
-        Ok(settings)
+        })
     }
 }
 
@@ -343,14 +297,13 @@ impl Settings {
     /// Backends store milliseconds, so an unrounded ttl could put the local deadline after the
     /// backend's expiry.
     pub(crate) fn check_ttl(&self, ttl: Duration) -> Result<Duration> {
-        if !TTL_RANGE.contains(&ttl) {
-            return Err(Error::invalid(format!("ttl is {ttl:?}; expected 100 ms to 24 h")));
-        }
+        TTLS.check("ttl", ttl)?;
         let ttl = Duration::from_millis(ttl.as_millis() as u64);
         if ttl > self.longest_ttl {
             return Err(Error::invalid(format!(
-                "ttl is {ttl:?}; expected 100 ms to {:?}, the option longest_ttl of the client",
-                self.longest_ttl
+                "ttl is {}; expected 100 ms to {}, the option longest_ttl of the client",
+                show(ttl),
+                show(self.longest_ttl)
             )));
         }
         Ok(ttl)
@@ -371,8 +324,9 @@ impl Settings {
         // longer `min_hold`, it could then grant a lock whose cooldown is still running.
         if min_hold > self.longest_ttl {
             return Err(Error::invalid(format!(
-                "min_hold is {min_hold:?}; expected up to {:?}, the option longest_ttl of the client",
-                self.longest_ttl
+                "min_hold is {}; expected up to {}, the option longest_ttl of the client",
+                show(min_hold),
+                show(self.longest_ttl)
             )));
         }
         Ok(Duration::from_millis(min_hold.as_millis() as u64))

@@ -7,7 +7,8 @@ use crate::config::settings::{BackendKind, Credentials, Settings};
 use crate::config::slips::{self, check_place_in_url, has_stray_end, trim_blanks};
 use crate::error::{Error, ErrorKind, Result};
 use crate::limits::{self, check_count, check_size};
-use crate::options::{ClientOptions, URL_OPTIONS};
+use crate::options::ClientOptions;
+use crate::options::table::CLIENT;
 
 /// The supported URLs, for error messages.
 pub(crate) const SUPPORTED_SCHEMES: &str = "memory:, memory:NAME, file:///dir, redis://, redis+unix:// or unix://, redis-cluster://, redis-sentinel:// and redis-quorum:// (rediss with TLS; valkey means redis), mongodb://, mongodb+srv:// and zookeeper://";
@@ -19,6 +20,8 @@ pub(crate) struct BackendUrl {
     pub(crate) scheme: String,
     /// The whole URL, except the options that begin with `fl.`.
     pub(crate) url: String,
+    /// True if a password can be in any part of the URL; see [`is_ambiguous`].
+    is_ambiguous: bool,
 }
 
 impl BackendUrl {
@@ -90,9 +93,9 @@ impl BackendUrl {
                 "the URL contains the control character or invisible mark {found:?}; remove it, or percent-encode it"
             )));
         }
-        let url = BackendUrl { scheme, url };
+        let url = BackendUrl { is_ambiguous: is_ambiguous(whole, &options), scheme, url };
         url.check_sizes()?;
-        options.check_sizes()?;
+        CLIENT.check_texts(&options)?;
         let is_socket = |host: &str| host.starts_with("%2F") || host.starts_with("%2f");
         // An encoded `@` makes the login a part of the host, and messages show hosts.
         if url.hosts_to_check().any(|host| host.contains("%40") && !is_socket(host)) {
@@ -208,8 +211,8 @@ impl BackendUrl {
             let lower = key.to_ascii_lowercase();
             let bare =
                 trim_blanks(&lower).trim_start_matches("fl").trim_start_matches(['.', '_', '-']);
-            let is_meant = |name: &&str| *name == bare || name.strip_suffix("_ms") == Some(bare);
-            let Some(name) = URL_OPTIONS.split(' ').find(is_meant) else { continue };
+            let is_meant = |name: &String| name == bare || name.strip_suffix("_ms") == Some(bare);
+            let Some(name) = CLIENT.names_in_urls().find(is_meant) else { continue };
             // Redis URLs have these two parameters too.
             if !(is_redis && matches!(&*lower, "username" | "password")) {
                 return Err(Error::invalid(format!(
@@ -257,8 +260,23 @@ impl BackendUrl {
         hosts.into_iter().flat_map(|hosts| hosts.split(','))
     }
 
+    /// Replaces an error that may quote a host, a path or an option with a password in it.
+    pub(crate) fn without_secrets(&self, error: Error) -> Error {
+        if !self.is_ambiguous || error.kind() != ErrorKind::InvalidArgument {
+            return error;
+        }
+        Error::invalid(
+            "the URL is invalid, and has a second ?, a stray = or a stray @; separate its options \
+             with &, and percent-encode any other ? as %3F, = as %3D and @ as %40",
+        )
+    }
+
     /// Describes where the locks are, without the login and without options that don't move them.
+    /// Of an ambiguous URL, it only shows the scheme.
     pub(crate) fn location(&self, settings: &Settings) -> String {
+        if self.is_ambiguous {
+            return format!("{}:***", self.scheme);
+        }
         let rest = self
             .split_login()
             .map_or(self.without_scheme().into(), |(_, rest)| format!("//{rest}"));
@@ -302,6 +320,16 @@ impl std::fmt::Debug for BackendUrl {
 fn credentials(url: &str) -> Option<&str> {
     let (credentials, _) = url.split_once("://")?.1.rsplit_once('@')?;
     (!credentials.starts_with('/')).then_some(credentials)
+}
+
+/// Returns true if a server's URL has a second `?`, an `@` among its options, or an `=` in a part
+/// that says where the locks are. A separator may then be mistyped or lack its percent-encoding.
+fn is_ambiguous(url: &str, options: &ClientOptions) -> bool {
+    let (server, query) = url.split_once('?').unwrap_or((url, ""));
+    let place = [&options.prefix, &options.collection, &options.root].into_iter().flatten();
+    let mut shown = place.map(String::as_str).chain(server.rsplit('@').next());
+    let has_login = !url.starts_with("memory:") && !url.starts_with("file:");
+    has_login && (query.contains(['?', '@']) || shown.any(|part| part.contains('=')))
 }
 
 /// Rejects a text that isn't one plain URL. Errors show no part of it, because of its password.
@@ -451,6 +479,12 @@ mod tests {
             ("zookeeper://u:p@a/shop?fl.root=/a", r#"zookeeper://a/shop, below the root "/a""#),
             ("unix://u:p@/a?pass=p&DB=1&fl.prefix=", r#"unix:///a?db=1, with the prefix """#),
             ("memory:a?fl.lazy=true", "memory:a"),
+            ("file:///a=b", "file:///a=b"),
+            ("redis://:pw==@a?password=pw==", r#"redis://a, with the prefix "fencelock:""#),
+            ("redis-sentinel://a/main&fl.sentinel_password=hunter2", "redis-sentinel:***"),
+            ("redis://a/?db=1?password=hunter2", "redis:***"),
+            ("redis://a/?fl.prefix=lock:password=hunter2", "redis:***"),
+            ("redis://hunter?2@a", "redis:***"),
         ] {
             let (url, options) = BackendUrl::parse(url).unwrap();
             let settings = options.into_settings(url.backend_kind().unwrap()).unwrap();
@@ -467,10 +501,10 @@ mod tests {
     #[test]
     fn g10_each_option_without_its_fl_is_rejected_with_the_right_spelling() {
         let check = |url: &str| BackendUrl::parse(url).unwrap().0.reject_unprefixed_options();
-        for name in URL_OPTIONS.split(' ') {
+        for name in CLIENT.names_in_urls() {
             let error = check(&format!("mongodb://h/?{name}=1")).unwrap_err();
             assert!(error.to_string().ends_with(&format!("write fl.{name}")), "{error}");
-            let error = ClientOptions::new().set(name, "1").err();
+            let error = ClientOptions::new().set(&name, "1").err();
             assert!(error.is_none_or(|error| !error.to_string().contains("unknown")), "{name}");
         }
         assert!(check("unix:///a?username=u&password=p").is_ok());

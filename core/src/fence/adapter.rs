@@ -4,7 +4,7 @@ use std::error::Error as StdError;
 use std::future::{Future, pending};
 use std::time::Duration;
 
-use super::{Action, DatabaseError, Dialect, Failure, Fence, Options, Start, Statement};
+use super::{Action, DatabaseError, Dialect, Failure, Fence, Start, Statement};
 use crate::error::{Error, Result};
 use crate::lease::Lease;
 use crate::lock::Lock;
@@ -101,15 +101,6 @@ impl TransactionOptions {
         self.evict_stale = evict_stale;
         self
     }
-
-    fn resolve(self, default_timeout: Option<Duration>) -> Options {
-        let timeout = match self.timeout {
-            CallTimeout::NotGiven => default_timeout,
-            CallTimeout::Forever => None,
-            CallTimeout::After(timeout) => Some(timeout),
-        };
-        Options { timeout, evict_stale: self.evict_stale }
-    }
 }
 
 /// An open transaction whose fence is written. Dropping it rolls it back.
@@ -142,7 +133,7 @@ impl<A: Adapter> Fenced<A> {
         adapter: &mut A,
         options: TransactionOptions,
     ) -> Result<(Lease, Self), E> {
-        let mut fence = Fence::for_lock(lock, options.resolve(lock.timeout()))?;
+        let mut fence = Fence::for_lock(lock, options.timeout, options.evict_stale)?;
         let engine = lock.engine()?;
         let mut kept = None;
         loop {
@@ -175,7 +166,7 @@ impl<A: Adapter> Fenced<A> {
         adapter: &mut A,
         options: TransactionOptions,
     ) -> Result<Self, E> {
-        let mut fence = Fence::for_lease(lease, options.resolve(None))?;
+        let mut fence = Fence::for_lease(lease, options.timeout, options.evict_stale)?;
         let engine = lease.engine()?;
         loop {
             match try_enter(&mut fence, lease, adapter, engine).await {

@@ -13,15 +13,15 @@ use std::fmt;
 use std::time::Duration;
 
 #[doc(hidden)]
-pub use self::machine::{Action, Failure, Options, Start};
-use self::machine::{Attempt, Machine, Moment};
+pub use self::machine::{Action, Failure, Start};
+use self::machine::{Attempt, Machine, Moment, Options};
 pub use self::machine::{CONSTRAINT_NAME, DatabaseError, Dialect, Statement};
 use crate::error::{Error, Result};
 use crate::lease::Lease;
 use crate::leases::held_lease::{LeasePin, LeaseState};
 use crate::leases::lease_set::LeaseSet;
 use crate::lock::Lock;
-use crate::options::check_timeout;
+use crate::options::CallTimeout;
 use crate::protocol::owner::OwnerId;
 use crate::runtime::clock::Instant;
 
@@ -50,13 +50,13 @@ pub struct Fence {
 }
 
 impl Fence {
-    /// Starts the timeout of a transaction for which you acquire `lock`.
+    /// Starts the timeout of a transaction for which you acquire `lock`. Its default is the lock's.
     ///
     /// # Errors
     ///
     /// Returns `InvalidArgument` if the lock isn't exclusive, or if the timeout exceeds 10 years.
-    pub fn for_lock(lock: &Lock, options: Options) -> Result<Self> {
-        check_timeout(options.timeout)?;
+    pub fn for_lock(lock: &Lock, timeout: CallTimeout, evict_stale: bool) -> Result<Self> {
+        let options = Options { timeout: timeout.or(lock.timeout())?, evict_stale };
         let spec = lock.spec();
         let (name, limit) = (spec.names[0].clone(), spec.options.holder_limit());
         Machine::new(name, limit, options, true, Instant::now()).map(Fence::new)
@@ -65,8 +65,8 @@ impl Fence {
     /// Starts the timeout of a transaction under a lease that its owner releases.
     ///
     /// The errors are those of [`for_lock`](Fence::for_lock).
-    pub fn for_lease(lease: &Lease, options: Options) -> Result<Self> {
-        check_timeout(options.timeout)?;
+    pub fn for_lease(lease: &Lease, timeout: CallTimeout, evict_stale: bool) -> Result<Self> {
+        let options = Options { timeout: timeout.or(None)?, evict_stale };
         let waiter = &lease.leases().first().waiter;
         Machine::new(waiter.name.clone(), waiter.limit, options, false, Instant::now())
             .map(Fence::new)

@@ -24,7 +24,8 @@ pub(crate) struct ClientHandle {
 impl ClientHandle {
     pub(crate) async fn connect(url: BackendUrl, settings: Settings) -> Result<Self> {
         let engine = Engine::current()?;
-        let inner = engine.call(ClientInner::connect(engine, &url, &settings)).await?;
+        let connected = engine.call(ClientInner::connect(engine, &url, &settings)).await;
+        let inner = connected.map_err(|error| url.without_secrets(error))?;
         if url.skips_certificate_check() {
             tracing::warn!(
                 target: ADVICE,

@@ -1,25 +1,29 @@
-"""api.md, `@Locked`, the CLI and index.d.ts have the options that core has."""
+"""api.md and each typed declaration have the options of core's table."""
 
 import re
+import tomllib
+from collections.abc import Callable
 
 import pages
 import pytest
 
 PAGE = "core/docs/api.md"
-# Options that bindings set for their users.
-HIDDEN = {"language", "set"}
+JAVA = "bindings/java/fencelock/src/main/java/dev/fencelock"
+KOTLIN = "bindings/java/kotlin/src/main/kotlin/dev/fencelock/kotlin/Fencelock.kt"
 # The options of a lock that are left out on purpose, each with its reason.
-NOT_IN_LOCKED = {
-    "ttl": "the property `fencelock.ttl` sets it for all methods",
-    "renew": "a method needs its lock until it returns, and `maxHold` limits that time",
-    "metadata": "the default names the instance, and `Locks` takes any `LockOptions`",
-    "group": "the annotation derives the group from the lock's name",
-}
-NOT_IN_CLI = {
-    "renew": "a command needs its lock until it ends, and `--max-hold` limits that time",
-    "fair": "a process has only one caller, so it takes no turns",
-    "metadata": "the default names the host and the process that runs the command",
-    "group": "the CLI reports no metrics",
+LEFT_OUT = {
+    "@Locked": {
+        "ttl": "the property `fencelock.ttl` sets it for all methods",
+        "renew": "a method needs its lock until it returns, and `maxHold` limits that time",
+        "metadata": "the default names the instance, and `Locks` takes any `LockOptions`",
+        "group": "the annotation derives the group from the lock's name",
+    },
+    "CLI": {
+        "renew": "a command needs its lock until it ends, and `--max-hold` limits that time",
+        "fair": "a process has only one caller, so it takes no turns",
+        "metadata": "the default names the host and the process that runs the command",
+        "group": "the CLI reports no metrics",
+    },
 }
 
 
@@ -27,60 +31,103 @@ def code(file: str) -> str:
     return (pages.ROOT / file).read_text()
 
 
-def block(file: str, heading: str) -> str:
-    """Returns the source between the braces of a top-level item, such as `struct Run`."""
-    (body,) = re.findall(rf"{heading} {{\n(.*?)\n}}", code(file), re.DOTALL)
-    return str(body)
+def between(file: str, start: str, end: str) -> str:
+    return code(file).split(start, 1)[1].split(end, 1)[0]
 
 
-def core_options(struct: str) -> set[str]:
-    setters = re.findall(
-        r"pub fn (\w+)\(\s*mut self", block("core/src/options.rs", f"impl {struct}")
+def names(pattern: str, source: str) -> set[str]:
+    """Returns the matches in snake case."""
+    found = re.findall(pattern, source, re.MULTILINE)
+    return {re.sub(r"[A-Z]", r"_\g<0>", name).lower() for name in found}
+
+
+def table(of: str) -> dict[str, str]:
+    """Returns the kind of each option of a `Lock` or a `Client`."""
+    source = between("core/src/options/table.rs", f"pub const {of.upper()}:", "]);")
+    rows = dict(re.findall(r'^    \("(\w+)", (\w+)', source, re.MULTILINE))
+    assert len(rows) >= 10
+    return rows
+
+
+def rust(of: str) -> set[str]:
+    setters = names(r"pub fn (\w+)\(\s*mut self", code(f"core/src/options/{of.lower()}.rs"))
+    return setters - {"language"}  # only bindings set it
+
+
+def python(of: str) -> set[str]:
+    file = "bindings/python/python/fencelock/_client.py"
+    return names(r"^    (\w+): ", between(file, f"class {of}Options(", "\n\n\n"))
+
+
+def typescript(of: str) -> set[str]:
+    file = "bindings/node/lib/index.d.ts"
+    return names(r"^  (\w+)\?: ", between(file, f"interface {of}Options {{", "\n}"))
+
+
+def java(of: str) -> set[str]:
+    return names(r'with\("(\w+)"', code(f"{JAVA}/{of}Options.java"))
+
+
+def kotlin(of: str) -> set[str]:
+    """Returns the parameters that the function passes on under their own names."""
+    function = "lockAll" if of == "Lock" else "connect"
+    pairs = re.findall(
+        r'"(\w+)" to (?:\(if \()?(\w+)', between(KOTLIN, f"fun {function}(", "\n    }")
     )
-    assert len(setters) >= 10
-    return set(setters) - HIDDEN
+    passed = {name for name, value in pairs if names(r"\w+", value) == {name}}
+    if of == "Lock":
+        passed &= names(r"\w+", between(KOTLIN, "= lockAll(listOf(name)", "\n"))
+    return passed
 
 
-def snake_case(names: list[str]) -> set[str]:
-    return {re.sub(r"[A-Z]", r"_\g<0>", name).lower() for name in names}
+def c(of: str) -> set[str]:
+    setter = rf"fn fencelock_{of.lower()}_options_set_.*?\n}}"
+    bodies = re.findall(setter, code("bindings/c/src/options.rs"), re.DOTALL)
+    return names(r'\(options, "(\w+)"', "".join(bodies))
 
 
-def without_transactions() -> str:
-    return re.sub(r"## Options of a transaction\n.*?\n##", "", pages.text(PAGE), flags=re.DOTALL)
+def locked(of: str) -> set[str]:
+    file = "bindings/java/spring-boot-starter/src/main/java/dev/fencelock/spring/Locked.java"
+    return names(r"^    \S+ (\w+)\(\)", code(file)) & table(of).keys()
+
+
+def cli(of: str) -> set[str]:
+    file = "bindings/cli/src/options.rs"
+    source = between(file, "struct Run {", "\n}") + between(file, "struct WaitOptions {", "\n}")
+    fields = names(r"^    (?:pub\(crate\) )?(\w+): ", source)
+    return (fields | names(r'visible_alias = "(\w+)"', source)) & table(of).keys()
+
+
+def conformance(_: str) -> set[str]:
+    steps = tomllib.loads(code("tests/conformance/format.toml"))["steps"]
+    return names(r"(\w+?)(?:_ms)?\?", steps["lock"]["arguments"])
+
+
+def page(of: str) -> set[str]:
+    section = between(PAGE, f"## Options of a {of.lower()}\n", "\n## ")
+    rows = re.findall(r"^\| (`[^|]*`)[^|`]*\|", section, re.MULTILINE)
+    return names(r"`(\w+)`", " ".join(rows)) - {"name"}
+
+
+OF_BOTH = {"Rust": rust, "Python": python, "TypeScript": typescript, "Java": java}
+OF_BOTH |= {"Kotlin": kotlin, "C": c, "api": page}
+DECLARATIONS: dict[str, Callable[[str], set[str]]]
+DECLARATIONS = OF_BOTH | {"@Locked": locked, "CLI": cli, "conformance": conformance}
+
+
+@pytest.mark.parametrize("where", DECLARATIONS)
+def test_the_options_of_a_lock(where: str) -> None:
+    assert DECLARATIONS[where]("Lock") == table("Lock").keys() - LEFT_OUT.get(where, {}).keys()
+
+
+@pytest.mark.parametrize("where", OF_BOTH)
+def test_the_options_of_a_client(where: str) -> None:
+    assert DECLARATIONS[where]("Client") == table("Client").keys()
 
 
 def test_options_in_urls() -> None:
-    arms = re.findall(r'^            "(\w+)" => ', code("core/src/options.rs"), re.MULTILINE)
-    known = {f"fl.{name}" for name in arms if name not in {"curator", "kazoo", "plain"}}
-    assert len(known) >= 12
+    known = {f"fl.{name}{'_ms' * (kind == 'Time')}" for name, kind in table("Client").items()}
     assert set(re.findall(r"fl\.\w+", pages.text(PAGE).split("## Options of a client")[1])) == known
-
-
-def test_options_in_code() -> None:
-    setters = set(re.findall(r"pub fn (\w+)\(mut self", code("core/src/options.rs")))
-    rows = re.findall(r"^\| (`[^|]*`)[^|`]*\|", without_transactions(), re.MULTILINE)
-    named = {name for row in rows for name in re.findall(r"`(\w+)`", row)}
-    assert setters - HIDDEN == named - {"name"}
-
-
-def test_options_of_the_locked_annotation() -> None:
-    file = "bindings/java/spring-boot-starter/src/main/java/dev/fencelock/spring/Locked.java"
-    attributes = re.findall(r"^    \S+ (\w+)\(\)", block(file, "@interface Locked"), re.MULTILINE)
-    assert core_options("LockOptions") - snake_case(attributes) == set(NOT_IN_LOCKED)
-
-
-def test_options_of_the_cli() -> None:
-    file = "bindings/cli/src/options.rs"
-    source = block(file, "struct Run") + block(file, "struct WaitOptions")
-    fields = re.findall(r"^    (?:pub\(crate\) )?(\w+): ", source, re.MULTILINE)
-    aliases = re.findall(r'visible_alias = "(\w+)"', source)
-    assert core_options("LockOptions") - {*fields, *aliases} == set(NOT_IN_CLI)
-
-
-@pytest.mark.parametrize("interface", ["LockOptions", "ClientOptions"])
-def test_options_in_typescript(interface: str) -> None:
-    source = block("bindings/node/lib/index.d.ts", f"interface {interface}")
-    assert snake_case(re.findall(r"^  (\w+)\?: ", source, re.MULTILINE)) == core_options(interface)
 
 
 def test_schemes() -> None:
@@ -94,20 +141,19 @@ def test_schemes() -> None:
 
 def test_the_bindings_copy_the_limits_of_core() -> None:
     """The contract tests compare core with the table of limits."""
-    java = "bindings/java/fencelock/src/main/java/dev/fencelock"
-    python = "bindings/python/python/fencelock"
+    package = "bindings/python/python/fencelock"
     for constant, files in {
         "MAX_NAMES": [
-            f"{python}/_arguments.py",
+            f"{package}/_arguments.py",
             "bindings/node/lib/client.js",
-            f"{java}/LockScope.java",
-            "bindings/java/kotlin/src/main/kotlin/dev/fencelock/kotlin/Fencelock.kt",
+            f"{JAVA}/LockScope.java",
+            KOTLIN,
         ],
-        "MAX_NAME_BYTES": [f"{python}/_arguments.py"],
+        "MAX_NAME_BYTES": [f"{package}/_arguments.py"],
         "MAX_MESSAGE_[A-Z]+": [
-            f"{python}/_errors.py",
+            f"{package}/_errors.py",
             "bindings/node/lib/errors.js",
-            f"{java}/Errors.java",
+            f"{JAVA}/Errors.java",
         ],
     }.items():
         pattern = rf"{constant}(?:: usize)? = ([\d_]+)"

@@ -1,20 +1,22 @@
-//! Converts texts, times and numbers from Java.
-
-use std::time::Duration;
+//! Converts texts and times from Java.
 
 use fencelock::{Error, ErrorKind, Result};
-use fencelock_shared::duration;
 use jni::Env;
-use jni::objects::{JByteArray, JLongArray, JObjectArray};
-use jni::sys::{jint, jlong};
+use jni::objects::JByteArray;
 
-pub(crate) fn text(env: &Env<'_>, bytes: &JByteArray<'_>, what: &str) -> Result<String> {
+/// A text in UTF-8, or null.
+pub(crate) type Text<'l> = JByteArray<'l>;
+
+/// The byte that follows each text of a list. No UTF-8 contains it.
+const END_OF_TEXT: u8 = 0xff;
+
+pub(crate) fn text(env: &Env<'_>, bytes: &Text<'_>, what: &str) -> Result<String> {
     let text = maybe_text(env, bytes)?;
     text.ok_or_else(|| Error::new(ErrorKind::InvalidArgument, format!("no {what} was given")))
 }
 
 /// Does the same as [`text`], but returns `None` for a null of Java.
-pub(crate) fn maybe_text(env: &Env<'_>, bytes: &JByteArray<'_>) -> Result<Option<String>> {
+pub(crate) fn maybe_text(env: &Env<'_>, bytes: &Text<'_>) -> Result<Option<String>> {
     if bytes.is_null() {
         return Ok(None);
     }
@@ -22,51 +24,16 @@ pub(crate) fn maybe_text(env: &Env<'_>, bytes: &JByteArray<'_>) -> Result<Option
     String::from_utf8(bytes).map(Some).map_err(fault)
 }
 
-/// Returns all texts of an array.
-pub(crate) fn texts<'l>(
-    env: &mut Env<'l>,
-    array: &JObjectArray<'l, JByteArray<'l>>,
-) -> Result<Vec<String>> {
-    let mut texts = Vec::new();
-    for index in 0..array.len(env).map_err(fault)? {
-        let bytes = array.get_element(env, index).map_err(fault)?;
-        texts.push(text(env, &bytes, "text")?);
-    }
-    Ok(texts)
+/// Returns the texts that `Arguments.texts` has joined.
+pub(crate) fn texts(env: &Env<'_>, joined: &Text<'_>) -> Result<Vec<String>> {
+    let bytes = env.convert_byte_array(joined).map_err(fault)?;
+    let texts = bytes.split_inclusive(|byte| *byte == END_OF_TEXT);
+    texts.map(|text| String::from_utf8(text[..text.len() - 1].to_vec()).map_err(fault)).collect()
 }
 
-/// Converts the seconds and nanoseconds of a Java `Duration`. Nanoseconds of -1 mean that there is
-/// no time.
-pub(crate) fn time(
-    seconds: jlong,
-    nanos: jint,
-    what: &str,
-    allowed: &str,
-) -> Result<Option<Duration>> {
-    if nanos < 0 {
-        return Ok(None);
-    }
-    if seconds < 0 {
-        // Fails with the same message as in other languages, which contains the wrong value.
-        let millis = seconds.saturating_mul(1000).saturating_add(jlong::from(nanos) / 1_000_000);
-        return duration::from_millis(millis.min(-1), what, allowed).map(Some);
-    }
-    Ok(Some(Duration::new(seconds as u64, nanos as u32)))
-}
-
-/// Returns the times of an array, which has two numbers for each.
-pub(crate) fn times<const N: usize>(
-    env: &Env<'_>,
-    array: &JLongArray<'_>,
-    names: [(&str, &str); N],
-) -> Result<[Option<Duration>; N]> {
-    let mut found = [None; N];
-    for (index, (what, allowed)) in names.into_iter().enumerate() {
-        let mut pair = [0; 2];
-        array.get_region(env, index as i32 * 2, &mut pair).map_err(fault)?;
-        found[index] = time(pair[0], pair[1] as jint, what, allowed)?;
-    }
-    Ok(found)
+/// Returns the milliseconds of `Arguments.millis`, where NaN stands for null.
+pub(crate) fn time(millis: f64) -> Option<f64> {
+    Some(millis).filter(|millis| !millis.is_nan())
 }
 
 fn fault(error: impl std::error::Error + Send + Sync + 'static) -> Error {

@@ -15,7 +15,7 @@ use fencelock_shared::operation::{self, BoxedOperation};
 use fencelock_shared::{CancelToken, Output, Runtime, panic};
 use futures_util::future::{Either, select};
 use jni::errors::ThrowRuntimeExAndDefault;
-use jni::objects::{JByteArray, JClass, JLongArray};
+use jni::objects::{JByteArray, JLongArray};
 use jni::sys::jlong;
 use jni::{Env, EnvUnowned};
 
@@ -42,16 +42,27 @@ impl From<Result<Output>> for Reply {
     }
 }
 
+impl From<jlong> for Reply {
+    fn from(number: jlong) -> Self {
+        Reply { status: SUCCEEDED, number, details: None }
+    }
+}
+
+impl From<String> for Reply {
+    fn from(text: String) -> Self {
+        Reply { status: SUCCEEDED, number: 0, details: Some(text.into_bytes()) }
+    }
+}
+
 impl Reply {
     fn of(value: Output) -> Result<Reply> {
-        let (number, details) = match value {
-            Output::Unit => (0, None),
-            Output::Bool(flag) => (flag.into(), None),
-            Output::Client(client) => (handle(client)?, None),
-            Output::Lease(lease) => (handle(Arc::new(lease))?, None),
-            Output::Json(json) => (0, Some(json.into_bytes())),
-        };
-        Ok(Reply { status: SUCCEEDED, number, details })
+        Ok(match value {
+            Output::Unit => 0.into(),
+            Output::Bool(flag) => jlong::from(flag).into(),
+            Output::Client(client) => handle(client)?.into(),
+            Output::Lease(lease) => handle(Arc::new(lease))?.into(),
+            Output::Json(json) => json.into(),
+        })
     }
 
     fn failed(error: Error) -> Reply {
@@ -67,6 +78,11 @@ pub(crate) fn handle<T: HandleTarget>(value: Arc<T>) -> Result<jlong> {
 /// Returns the value of a handle.
 pub(crate) fn get<T: HandleTarget>(handle: jlong) -> Result<Arc<T>> {
     handles::get(handle as u64)
+}
+
+/// Frees a handle. Dropping the value may panic, and no caller waits for the error.
+pub(crate) fn free<T: HandleTarget>(handle: jlong) {
+    let _ = panic::catch(|| handles::take::<T>(handle as u64).map(drop));
 }
 
 static PENDING_CALLS: Mutex<BTreeMap<jlong, CancelToken>> = Mutex::new(BTreeMap::new());
@@ -99,38 +115,26 @@ where
     .resolve::<ThrowRuntimeExAndDefault>()
 }
 
-/// Runs a call that never waits, and returns a number to Java.
-pub(crate) fn run_sync<'l>(
+/// Runs a call that never waits, and returns a number or a text to Java.
+pub(crate) fn run_sync<'l, T: Into<Reply>>(
     env: &mut EnvUnowned<'l>,
     out: &JLongArray<'l>,
-    work: impl FnOnce(&mut Env<'l>) -> Result<jlong>,
-) -> JByteArray<'l> {
-    run_sync_reply(env, out, |env| {
-        Ok(Reply { status: SUCCEEDED, number: work(env)?, details: None })
-    })
-}
-
-/// Runs a call that never waits, and returns a text to Java.
-pub(crate) fn run_sync_text<'l>(
-    env: &mut EnvUnowned<'l>,
-    out: &JLongArray<'l>,
-    work: impl FnOnce(&mut Env<'l>) -> Result<String>,
-) -> JByteArray<'l> {
-    run_sync_reply(env, out, |env| {
-        Ok(Reply { status: SUCCEEDED, number: 0, details: Some(work(env)?.into_bytes()) })
-    })
-}
-
-fn run_sync_reply<'l>(
-    env: &mut EnvUnowned<'l>,
-    out: &JLongArray<'l>,
-    work: impl FnOnce(&mut Env<'l>) -> Result<Reply>,
+    work: impl FnOnce(&mut Env<'l>) -> Result<T>,
 ) -> JByteArray<'l> {
     env.with_env(|env| {
-        let reply = panic::catch(|| work(env)).unwrap_or_else(Reply::failed);
+        let reply = panic::catch(|| work(env)).map_or_else(Reply::failed, T::into);
         write_reply(env, out, Some(reply))
     })
     .resolve::<ThrowRuntimeExAndDefault>()
+}
+
+/// Returns a text to Java, or null for `None`.
+pub(crate) fn return_text<'l>(
+    env: &mut EnvUnowned<'l>,
+    text: impl FnOnce() -> Option<String>,
+) -> JByteArray<'l> {
+    env.with_env(|env| to_array(env, text().map(String::into_bytes)))
+        .resolve::<ThrowRuntimeExAndDefault>()
 }
 
 /// Runs an operation, and drops it when Java no longer wants its result.
@@ -182,20 +186,19 @@ fn write_reply<'l>(
         return Ok(JByteArray::default());
     };
     out.set_region(env, 0, &[reply.status, reply.number])?;
-    match reply.details {
-        Some(details) => env.byte_array_from_slice(&details),
-        None => Ok(JByteArray::default()),
-    }
+    to_array(env, reply.details)
 }
 
-/// Cancels a call that has not ended. Its result is queued like any other.
-#[unsafe(no_mangle)]
-extern "system" fn Java_dev_fencelock_Native_cancel(
-    _: EnvUnowned<'_>,
-    _: JClass<'_>,
-    call_id: jlong,
-) {
+pub(crate) fn to_array<'l>(
+    env: &mut Env<'l>,
+    bytes: Option<Vec<u8>>,
+) -> jni::errors::Result<JByteArray<'l>> {
+    bytes.map_or_else(|| Ok(JByteArray::default()), |bytes| env.byte_array_from_slice(&bytes))
+}
+
+// The result of a cancelled call is queued like any other.
+plain!(cancel, |call_id: jlong| {
     if let Some(cancel) = with_pending_calls(|calls| calls.get(&call_id).cloned()) {
         cancel.cancel();
     }
-}
+});

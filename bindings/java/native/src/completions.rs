@@ -8,10 +8,10 @@ use fencelock_shared::log::Severity;
 use fencelock_shared::runtime;
 use jni::EnvUnowned;
 use jni::errors::ThrowRuntimeExAndDefault;
-use jni::objects::{JByteArray, JClass, JLongArray, JObjectArray};
-use jni::sys::{jint, jlong};
+use jni::objects::{JByteArray, JClass, JLongArray};
+use jni::sys::jlong;
 
-use crate::call::Reply;
+use crate::call::{Reply, to_array};
 
 /// The call id that marks a log message. The status of such an entry is the severity.
 const LOG_CALL_ID: jlong = 0;
@@ -52,47 +52,27 @@ extern "system" fn Java_dev_fencelock_Logging_written(_: EnvUnowned<'_>, _: JCla
     LOGGED.notify_one();
 }
 
-/// Returns the number of log messages so far, including those on their way to this queue.
-#[unsafe(no_mangle)]
-extern "system" fn Java_dev_fencelock_Native_logCount(_: EnvUnowned<'_>, _: JClass<'_>) -> jlong {
-    fencelock_shared::log::accepted() as jlong
-}
+export!(logCount, |_| -> jlong { fencelock_shared::log::accepted() as jlong });
 
-/// Waits for results and writes as many as fit. Each one has three numbers in `numbers`, and its
-/// details. A `timeout_ms` of 0 means no limit.
-#[unsafe(no_mangle)]
-extern "system" fn Java_dev_fencelock_Native_take<'l>(
-    mut env: EnvUnowned<'l>,
-    _: JClass<'l>,
-    numbers: JLongArray<'l>,
-    details: JObjectArray<'l, JByteArray<'l>>,
-    timeout_ms: jlong,
-) -> jint {
+export!(take, |mut env, numbers: JLongArray<'l>, timeout_ms: jlong| -> JByteArray<'l> {
     env.with_env(|env| {
-        let capacity = details.len(env)?;
-        let queue = QUEUE.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_empty = |queue: &mut VecDeque<_>| queue.is_empty();
-        let mut queue = if timeout_ms == 0 {
-            NOT_EMPTY.wait_while(queue, is_empty).unwrap_or_else(PoisonError::into_inner)
-        } else {
-            let timeout = Duration::from_millis(timeout_ms.unsigned_abs());
-            let waited = NOT_EMPTY.wait_timeout_while(queue, timeout, is_empty);
-            waited.unwrap_or_else(PoisonError::into_inner).0
-        };
-        let count = queue.len().min(capacity);
-        let taken: Vec<_> = queue.drain(..count).collect();
-        drop(queue);
-        for (index, (call_id, reply)) in taken.into_iter().enumerate() {
-            numbers.set_region(env, index as i32 * 3, &[call_id, reply.status, reply.number])?;
-            if let Some(bytes) = reply.details {
-                let bytes = env.byte_array_from_slice(&bytes)?;
-                details.set_element(env, index, &bytes)?;
-                // The JVM only guarantees room for a few local references in one call, and there
-                // can be many results.
-                env.delete_local_ref(bytes);
-            }
-        }
-        jni::errors::Result::Ok(count as jint)
+        let Some((call_id, reply)) = next(timeout_ms) else { return Ok(JByteArray::default()) };
+        numbers.set_region(env, 0, &[call_id, reply.status, reply.number])?;
+        to_array(env, reply.details)
     })
     .resolve::<ThrowRuntimeExAndDefault>()
+});
+
+/// Waits for the next entry. A `timeout_ms` of 0 means no limit.
+fn next(timeout_ms: jlong) -> Option<(jlong, Reply)> {
+    let queue = QUEUE.lock().unwrap_or_else(PoisonError::into_inner);
+    let is_empty = |queue: &mut VecDeque<_>| queue.is_empty();
+    let mut queue = if timeout_ms == 0 {
+        NOT_EMPTY.wait_while(queue, is_empty).unwrap_or_else(PoisonError::into_inner)
+    } else {
+        let timeout = Duration::from_millis(timeout_ms.unsigned_abs());
+        let waited = NOT_EMPTY.wait_timeout_while(queue, timeout, is_empty);
+        waited.unwrap_or_else(PoisonError::into_inner).0
+    };
+    queue.pop_front()
 }

@@ -6,7 +6,7 @@ const { callSync } = require('../calls.js')
 
 /** The core's request to roll back and begin again. It never reaches the user. */
 class Retry extends Error {
-  constructor({ delay, release }) {
+  constructor({ delay_ms: delay, release }) {
     super('fencelock begins this transaction again')
     Object.assign(this, { delay, release })
   }
@@ -26,13 +26,18 @@ function coreError(fence, failure) {
   }
 }
 
+/** Sends an event to the fence, and returns its next action. */
+function nextAction(event) {
+  return JSON.parse(callSync(event))
+}
+
 /**
  * Carries out one procedure of the fence. `first` returns its first action. `check` runs before
  * each statement, and may throw to end the procedure. Resolves to the number of failed statements.
  */
 async function runProcedure(fence, first, { adapter, tx }, check = () => {}) {
   let failures = 0
-  let action = callSync(first)
+  let action = nextAction(first)
   while (action.kind === 'execute') {
     check()
     let result
@@ -43,8 +48,8 @@ async function runProcedure(fence, first, { adapter, tx }, check = () => {}) {
       action = reportFailure(fence, error)
       continue
     }
-    const value = action.column === undefined ? undefined : findValue(result, action.column)
-    action = callSync(() => fence.executed(value))
+    const value = action.column === null ? undefined : findValue(result, action.column)
+    action = nextAction(() => fence.executed(value))
   }
   if (action.kind === 'retry') throw new Retry(action)
   return failures
@@ -55,7 +60,7 @@ function reportFailure(fence, cause) {
   const { sqlstate, code, message } = describe(cause)
   let action
   try {
-    action = callSync(() => fence.failed(sqlstate, code, message))
+    action = nextAction(() => fence.failed(sqlstate, code, message))
   } catch (error) {
     throw Object.defineProperty(error, 'cause', {
       value: cause,

@@ -80,9 +80,11 @@ pub fn take<T: HandleTarget>(handle: u64) -> Result<Arc<T>> {
 }
 
 /// Returns the number of open handles in this process, for tests of leaks.
+#[cfg(any(test, debug_assertions))]
 pub fn open_count() -> usize {
+    let count = |shard: &Shard| shard.slots.iter().filter(|slot| slot.value.is_some()).count();
     let shards = Table::current().shards.iter();
-    shards.map(|shard| shard.lock().unwrap_or_else(PoisonError::into_inner).open_count).sum()
+    shards.map(|shard| count(&shard.lock().unwrap_or_else(PoisonError::into_inner))).sum()
 }
 
 type AnyArc = Arc<dyn Any + Send + Sync>;
@@ -188,7 +190,6 @@ impl Table {
 struct Shard {
     slots: Vec<Slot>,
     free_slots: Vec<u32>,
-    open_count: usize,
 }
 
 struct Slot {
@@ -209,7 +210,6 @@ impl Shard {
         let slot = &mut self.slots[index];
         slot.generation += 1;
         slot.value = Some(value);
-        self.open_count += 1;
         Some((index, slot.generation))
     }
 
@@ -220,7 +220,6 @@ impl Shard {
     fn take(&mut self, index: usize) -> Option<AnyArc> {
         let slot = &mut self.slots[index];
         let value = slot.value.take()?;
-        self.open_count -= 1;
         if slot.generation < MAX_GENERATION {
             self.free_slots.push(index as u32);
         }

@@ -143,6 +143,11 @@ impl OpenClient {
         self.core().close_at_exit().await;
     }
 
+    /// Describes where this client keeps its locks, without any secret.
+    pub fn location(&self) -> String {
+        self.core().location()
+    }
+
     /// Returns true if a lease of this client holds `name`.
     pub fn holds(&self, name: &str) -> bool {
         self.core().holds(name)
@@ -255,12 +260,13 @@ impl Lease {
         async move { fencelock::Lease::detach(&lease).await }
     }
 
-    /// Releases the lock. The call doesn't wait for the end of an outage if it `ends_block`.
+    /// Releases the lock. If the call `ends_block`, it doesn't wait for the end of an outage, and
+    /// only fails for a loss.
     pub fn release(&self, ends_block: bool) -> impl Future<Output = Result<()>> + Send + use<> {
         let lease = self.clone().delivered();
         async move {
             if ends_block {
-                lease.release_after_block().await
+                lease.end_block().await
             } else {
                 fencelock::Lease::release(&lease).await
             }
@@ -270,15 +276,25 @@ impl Lease {
     /// Releases the lock in the background. Does nothing in a forked child.
     pub fn abandon(&self) {
         if self.check_process().is_ok() {
-            drop(start(self.release(true), |_| ()));
+            let lease = self.clone().delivered();
+            drop(start(async move { lease.release_after_block().await }, |_| ()));
         }
     }
 
-    /// Keeps a lease until it ends, although the host has garbage-collected its object. The work
-    /// under the lock may still be running. Returns false when the process is exiting.
-    pub fn keep(&self) -> bool {
-        let lease = self.clone().delivered();
-        start(async move { Ok(lease.ended().await) }, |_| ()).is_ok() && !is_exiting()
+    /// Abandons a lease that its caller never got. No work has begun, so this ignores `min_hold`.
+    pub fn discard(&self) {
+        self.skip_min_hold();
+        self.abandon();
+    }
+
+    /// Keeps a held lease until it ends, although the host has garbage-collected its object. The
+    /// work under the lock may still be running.
+    ///
+    /// Returns the warning, which recommends `block`, unless the process is exiting.
+    pub fn keep(&self, block: &str) -> Option<String> {
+        let lease = self.is_held().then(|| self.clone().delivered())?;
+        start(async move { Ok(lease.ended().await) }, |_| ()).ok()?;
+        (!is_exiting()).then(|| self.forgotten_warning(block))
     }
 }
 

@@ -123,6 +123,20 @@ pub enum Failure {
     ReadOnly,
 }
 
+impl std::str::FromStr for Failure {
+    type Err = Error;
+
+    fn from_str(word: &str) -> Result<Self, Error> {
+        match word {
+            "pool_timeout" => Ok(Failure::PoolTimeout),
+            "autocommit" => Ok(Failure::Autocommit),
+            "snapshot" => Ok(Failure::Snapshot),
+            "ended" => Ok(Failure::Ended),
+            _ => Err(Error::new(ErrorKind::Internal, format!("unknown failure {word:?}"))),
+        }
+    }
+}
+
 impl Entry {
     pub(super) fn fail(&self, kind: ErrorKind, text: impl Into<String>) -> Error {
         Error::new(kind, text).for_lock(&self.name)

@@ -14,6 +14,7 @@ mod write;
 
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
+use std::str::FromStr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -32,16 +33,16 @@ const MIN_POOL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The options of a fenced transaction.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Options {
+pub(crate) struct Options {
     /// The total timeout for the waits for the lock, for a connection and for the fence row. It
     /// doesn't limit your work.
     ///
     /// `None` waits forever, except where fencelock can't see whether you are blocking yourself: on
     /// SQLite and H2, and in a joined MySQL transaction, a wait for the row ends after 30 s.
-    pub timeout: Option<Duration>,
+    pub(crate) timeout: Option<Duration>,
     /// Terminates the database session of a holder with a lower token, once this holder has waited
     /// a second at the fence row. Only PostgreSQL, MySQL and MariaDB support this.
-    pub evict_stale: bool,
+    pub(crate) evict_stale: bool,
 }
 
 /// The origin of the transaction in which you write the fence.
@@ -55,6 +56,19 @@ pub enum Start {
     Unverified,
     /// The user's code began the transaction, which may have run statements. It can't begin again.
     Joined,
+}
+
+impl FromStr for Start {
+    type Err = Error;
+
+    fn from_str(word: &str) -> Result<Self> {
+        match word {
+            "own" => Ok(Start::Own),
+            "unverified" => Ok(Start::Unverified),
+            "joined" => Ok(Start::Joined),
+            _ => Err(Error::new(ErrorKind::Internal, format!("unknown start {word:?}"))),
+        }
+    }
 }
 
 impl Start {

@@ -90,31 +90,6 @@ impl Dialect {
             Dialect::Mongodb => "db.createCollection(\"fencelock_fence\")",
         }
     }
-
-    /// Returns the SQL statement for fencing by hand. Run it first in each transaction under a
-    /// lock. H2 and MongoDB have none.
-    ///
-    /// Its parameters are `:name` and `:token`. On MySQL and MariaDB, pass the name as bytes.
-    ///
-    /// The statement keeps the lock's row locked until the commit, so a newer holder waits. It
-    /// fails with [`CONSTRAINT_NAME`](super::CONSTRAINT_NAME) if a newer holder has already run it.
-    pub const fn fence_sql(self) -> Option<&'static str> {
-        match self {
-            Dialect::Postgresql | Dialect::Sqlite => Some(
-                "INSERT INTO fencelock_fence AS f (name, token) VALUES (:name, :token) \
-                 ON CONFLICT (name) DO UPDATE SET token = \
-                 CASE WHEN f.token <= excluded.token THEN excluded.token ELSE -excluded.token END",
-            ),
-            // With the id of an earlier transaction, `evict_stale` would end the wrong session, and
-            // the next holder wouldn't notice that its snapshot is too old.
-            Dialect::Mysql | Dialect::Mariadb => Some(
-                "INSERT INTO fencelock_fence (name, token) VALUES (:name, :token) \
-                 ON DUPLICATE KEY UPDATE token = IF(token <= :token, :token, -:token), \
-                 transaction_id = UUID()",
-            ),
-            Dialect::H2 | Dialect::Mongodb => None,
-        }
-    }
 }
 
 /// The column in which a query returns its result.

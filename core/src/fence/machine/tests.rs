@@ -23,11 +23,6 @@ fn g11_a_lock_with_several_holders_is_rejected() {
 }
 
 #[test]
-fn a_statement_by_hand_leaves_no_earlier_session_to_evict() {
-    assert!(Dialect::Mysql.fence_sql().unwrap().ends_with("transaction_id = UUID()"));
-}
-
-#[test]
 fn numbered_placeholders_count_from_one() {
     let statement = sql::postgresql::status(OwnerId::from_bits(1), "7");
     let sql = statement.numbered_sql();

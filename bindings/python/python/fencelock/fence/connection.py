@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import lru_cache, partial
@@ -88,19 +89,19 @@ class Connection:
         """Raises unless this is still the fenced transaction, and it can commit."""
         await self.run_procedure(fence, fence.verify(await self.is_idle()))
 
-    async def run_procedure(self, fence: _native.Fence, action: Any) -> None:
+    async def run_procedure(self, fence: _native.Fence, action: str) -> None:
         """Executes statements until the procedure is done. Raises Retry or its error."""
         last_error = None
-        while action is not None:
-            statement = Statement(action[0], tuple(action[1]), action[2])
+        statement = _to_statement(action, None)
+        while statement is not None:
             try:
                 row = await self.execute(statement)
             except Exception as error:
                 last_error = error
-                action = report_failure(fence, error)
+                statement = report_failure(fence, error)
             else:
                 executed = partial(fence.executed, _first_value(row, statement))
-                action = _next_action(executed, last_error)
+                statement = _next_statement(executed, last_error)
 
 
 class WatchedConnection(Connection):
@@ -135,7 +136,7 @@ class WatchedConnection(Connection):
             self.is_statement_unfinished = False
             self.has_ended()  # remembers a COMMIT in SQL
 
-    async def run_procedure(self, fence: _native.Fence, action: Any) -> None:
+    async def run_procedure(self, fence: _native.Fence, action: str) -> None:
         try:
             self._is_running_own = True
             await super().run_procedure(fence, action)
@@ -195,23 +196,30 @@ async def run_on_cursor(cursor: Any, statement: Statement, placeholder: str) -> 
         await maybe_await(cursor.close())
 
 
-def report_failure(fence: _native.Fence, error: Exception) -> Any:
+def report_failure(fence: _native.Fence, error: Exception) -> Statement | None:
     """Reports a driver's error to the fence, and returns the next action."""
-    return _next_action(partial(fence.failed, *describe(error)), error)
+    return _next_statement(partial(fence.failed, *describe(error)), error)
 
 
-def _next_action(event: Callable[[], Any], error: Exception | None) -> Any:
-    """Returns a statement or None, and raises for other actions. ``error`` is the driver's last."""
+def _next_statement(event: Callable[[], str], error: Exception | None) -> Statement | None:
     try:
         action = event()
     except Exception as verdict:
         raise verdict from error
-    match action:
-        case (float(delay), bool(release)):
-            raise Retry(delay, release) from error
-        case "rethrow":
-            raise error or RuntimeError("the fence has no error to raise")
-    return action
+    return _to_statement(action, error)
+
+
+def _to_statement(action: str, error: Exception | None) -> Statement | None:
+    """Returns None at the end, and raises for other actions. ``error`` is the driver's last."""
+    fields = json.loads(action)
+    match fields["kind"]:
+        case "execute":
+            return Statement(fields["sql"], tuple(fields["values"]), fields["column"])
+        case "retry":
+            raise Retry(fields["delay_ms"] / 1000, fields["release"]) from error
+        case "done":
+            return None
+    raise error or RuntimeError("the fence has no error to raise")
 
 
 def _first_value(row: Any, statement: Statement) -> str | None:

@@ -43,7 +43,7 @@ enum Acquisition {
     Optional<RustLock> forBlock(NamedLock lock, Duration timeout, Ownership ownership) {
         if (timeout != null) {
             // An invalid timeout must also fail on a re-entry, which doesn't ask the core.
-            Call.now((callId, out) -> Native.checkTimeout(timeout.getSeconds(), timeout.getNano(), out));
+            Call.now((callId, out) -> Native.checkTimeout(Arguments.millis(timeout), out));
         }
         return RustLock.of(hold(lock, timeout, ownership, OnInterrupt.THROW_CANCELLED));
     }
@@ -60,12 +60,11 @@ enum Acquisition {
 
     private Call.Start start(NamedLock lock, Duration timeout) {
         byte[] trace = Tracing.active();
-        long seconds = Arguments.seconds(timeout);
-        int nanos = Arguments.nanos(timeout);
+        double millis = Arguments.millis(timeout);
         return (callId, out) -> {
             try {
                 return this == WAIT
-                        ? Native.acquire(callId, lock.handle, trace, seconds, nanos, out)
+                        ? Native.acquire(callId, lock.handle, trace, millis, out)
                         : Native.tryAcquire(callId, lock.handle, trace, out);
             } finally {
                 // The collector would free the handle with the lock.

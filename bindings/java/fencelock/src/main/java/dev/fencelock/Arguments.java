@@ -1,10 +1,10 @@
 package dev.fencelock;
 
-import java.nio.ByteBuffer;
-import java.nio.CharBuffer;
-import java.nio.charset.CharacterCodingException;
+import java.io.ByteArrayOutputStream;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
+import java.util.List;
+import java.util.function.IntFunction;
 
 /** Encodes arguments for native code. */
 final class Arguments {
@@ -18,31 +18,27 @@ final class Arguments {
         if (text == null) {
             return null;
         }
-        try {
-            ByteBuffer encoded = StandardCharsets.UTF_8.newEncoder().encode(CharBuffer.wrap(text));
-            byte[] bytes = new byte[encoded.remaining()];
-            encoded.get(bytes);
-            return bytes;
-        } catch (CharacterCodingException e) {
+        byte[] bytes = text.getBytes(StandardCharsets.UTF_8);
+        // `getBytes` replaces such a half with a `?`.
+        if (!text.equals(new String(bytes, StandardCharsets.UTF_8))) {
             throw new InvalidArgumentException(what + " cannot be encoded as UTF-8");
         }
+        return bytes;
     }
 
-    /** Returns the seconds and the nanoseconds of each time. For null, the nanoseconds are -1. */
-    static long[] times(Duration... times) {
-        long[] numbers = new long[times.length * 2];
-        for (int i = 0; i < times.length; i++) {
-            numbers[2 * i] = times[i] == null ? 0 : times[i].getSeconds();
-            numbers[2 * i + 1] = nanos(times[i]);
+    /** Joins texts into one array, because each array costs a call into the JVM. No UTF-8 contains 0xff. */
+    static byte[] texts(List<String> texts, IntFunction<String> what) {
+        ByteArrayOutputStream joined = new ByteArrayOutputStream();
+        for (int i = 0; i < texts.size(); i++) {
+            byte[] text = utf8(texts.get(i), what.apply(i));
+            joined.write(text, 0, text.length);
+            joined.write(0xff);
         }
-        return numbers;
+        return joined.toByteArray();
     }
 
-    static int nanos(Duration time) {
-        return time == null ? -1 : time.getNano();
-    }
-
-    static long seconds(Duration time) {
-        return time == null ? 0 : time.getSeconds();
+    /** Returns the milliseconds of a time, and NaN for null. */
+    static double millis(Duration time) {
+        return time == null ? Double.NaN : time.getSeconds() * 1e3 + time.getNano() / 1e6;
     }
 }

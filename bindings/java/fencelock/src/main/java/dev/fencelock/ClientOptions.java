@@ -1,34 +1,23 @@
 package dev.fencelock;
 
 import java.time.Duration;
-import java.util.Collections;
-import java.util.Map;
 import java.util.Objects;
-import java.util.TreeMap;
 
 /**
  * The options of a client, as an immutable value. An option in the URL ({@code fl.prefix=} and so
  * on) applies unless you set it here.
  */
 public final class ClientOptions {
-    private static final ClientOptions DEFAULTS = new ClientOptions(null, null, Collections.emptyMap());
+    private static final ClientOptions DEFAULTS = new ClientOptions(NamedValues.NONE);
 
-    final Duration connectTimeout;
-    final Duration requestTimeout;
+    final NamedValues values;
 
-    /** The other options, by their names in URLs. */
-    final Map<String, String> textOptions;
-
-    private ClientOptions(Duration connectTimeout, Duration requestTimeout, Map<String, String> textOptions) {
-        this.connectTimeout = connectTimeout;
-        this.requestTimeout = requestTimeout;
-        this.textOptions = textOptions;
+    private ClientOptions(NamedValues values) {
+        this.values = values;
     }
 
-    private ClientOptions with(String name, String value) {
-        Map<String, String> changed = new TreeMap<>(textOptions);
-        changed.put(name, Objects.requireNonNull(value, name));
-        return new ClientOptions(connectTimeout, requestTimeout, changed);
+    private ClientOptions with(String name, Object value) {
+        return new ClientOptions(values.with(name, Objects.requireNonNull(value, name)));
     }
 
     /**
@@ -49,8 +38,7 @@ public final class ClientOptions {
      */
     @CheckReturnValue
     public ClientOptions connectTimeout(Duration limit) {
-        Objects.requireNonNull(limit, "connectTimeout");
-        return new ClientOptions(limit, requestTimeout, textOptions);
+        return with("connect_timeout", limit);
     }
 
     /**
@@ -62,8 +50,7 @@ public final class ClientOptions {
      */
     @CheckReturnValue
     public ClientOptions requestTimeout(Duration limit) {
-        Objects.requireNonNull(limit, "requestTimeout");
-        return new ClientOptions(connectTimeout, limit, textOptions);
+        return with("request_timeout", limit);
     }
 
     /**
@@ -75,7 +62,7 @@ public final class ClientOptions {
      */
     @CheckReturnValue
     public ClientOptions lazy(boolean lazy) {
-        return with("lazy", Boolean.toString(lazy));
+        return with("lazy", lazy);
     }
 
     /**
@@ -99,7 +86,7 @@ public final class ClientOptions {
      */
     @CheckReturnValue
     public ClientOptions replicas(int replicas) {
-        return with("replicas", Integer.toString(replicas));
+        return with("replicas", replicas);
     }
 
     /**
@@ -124,8 +111,7 @@ public final class ClientOptions {
      */
     @CheckReturnValue
     public ClientOptions longestTtl(Duration longest) {
-        Objects.requireNonNull(longest, "longestTtl");
-        return with("longest_ttl_ms", Long.toString(longest.toMillis()));
+        return with("longest_ttl", longest);
     }
 
     /**
@@ -233,8 +219,6 @@ public final class ClientOptions {
      */
     @CheckReturnValue
     public ClientOptions sentinelAuth(String user, String password) {
-        Map<String, String> changed = new TreeMap<>(textOptions);
-        changed.compute("sentinel_user", (name, earlier) -> user);
-        return new ClientOptions(connectTimeout, requestTimeout, changed).with("sentinel_password", password);
+        return new ClientOptions(values.with("sentinel_user", user)).with("sentinel_password", password);
     }
 }

@@ -47,7 +47,7 @@ final class Json {
     }
 
     private static Object convert(Object value, Type type) {
-        if (value == null || type == String.class) {
+        if (value == null || type == String.class || type == boolean.class) {
             return value;
         }
         if (value instanceof BigDecimal) {
@@ -126,6 +126,12 @@ final class Json {
     private Object parseValue() {
         if (skip("null")) {
             return null;
+        }
+        if (skip("true")) {
+            return true;
+        }
+        if (skip("false")) {
+            return false;
         }
         if (skip("\"")) {
             return parseString();

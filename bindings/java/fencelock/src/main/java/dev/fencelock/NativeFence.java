@@ -3,14 +3,32 @@ package dev.fencelock;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.Collection;
+import java.util.List;
 
 /**
  * The core's state machine for one fenced transaction. It does no I/O. This class is public only for
  * the package {@code dev.fencelock.jdbc}, and can change in any release.
  *
- * <p>Each event returns the next action: its kind, followed by its fields.
+ * <p>Each event returns the next action.
  */
 public final class NativeFence implements AutoCloseable {
+    /** The next step. Its kind is {@code execute}, {@code retry}, {@code done} or {@code rethrow}. */
+    public static final class Action {
+        public final String kind;
+        public final String sql;
+        public final String[] values;
+        public final Duration delay;
+        public final boolean release;
+
+        Action(String kind, String sql, List<String> values, String column, Duration delay, boolean release) {
+            this.kind = kind;
+            this.sql = sql;
+            this.values = values.toArray(new String[0]);
+            this.delay = delay;
+            this.release = release;
+        }
+    }
+
     private final Collection<String> names;
     private final long handle;
 
@@ -18,18 +36,16 @@ public final class NativeFence implements AutoCloseable {
     private NativeLease lease;
 
     private NativeFence(Collection<String> names, long owner, boolean isLease, TransactionOptions options) {
-        long seconds = Arguments.seconds(options.timeout);
-        int nanos = Arguments.nanos(options.timeout);
-        Call.Start create = (callId, out) -> Native.fence(owner, isLease, seconds, nanos, options.evictStale, out);
+        double millis = Arguments.millis(options.timeout);
+        Call.Start create = (callId, out) -> Native.fence(owner, isLease, millis, options.evictStale, out);
         this.names = names;
         this.handle = Call.now(create).value();
     }
 
     /** Starts the timeout of a transaction that acquires the lock, and so can get a newer token. */
     public static NativeFence of(NamedLock lock, TransactionOptions options) {
-        TransactionOptions limited = options.timeout == null ? options.timeout(lock.timeout) : options;
         try {
-            return new NativeFence(lock.scope.names(), lock.handle, false, limited);
+            return new NativeFence(lock.scope.names(), lock.handle, false, options);
         } finally {
             Cleanable.keepReachable(lock);
         }
@@ -47,7 +63,8 @@ public final class NativeFence implements AutoCloseable {
 
     public static String createTable(String database) {
         byte[] dialect = Arguments.utf8(database, "database");
-        return text((callId, out) -> Native.fenceTable(dialect, out));
+        return new String(
+                Call.now((callId, out) -> Native.fenceTable(dialect, out)).details(), StandardCharsets.UTF_8);
     }
 
     public Collection<String> names() {
@@ -67,27 +84,28 @@ public final class NativeFence implements AutoCloseable {
                 .details());
     }
 
-    public String[] checkJoin(String database) {
+    public Action checkJoin(String database) {
         byte[] dialect = Arguments.utf8(database, "database");
         return action((callId, out) -> Native.fenceCheckJoin(handle, dialect, out));
     }
 
-    public String[] write(RustLock held, String database, int start) {
+    public Action write(RustLock held, String database, String start) {
         setLease(held.lease());
         byte[] dialect = Arguments.utf8(database, "database");
-        return action((callId, out) -> Native.fenceWrite(handle, held.lease().handle(), dialect, start, out));
+        byte[] word = Arguments.utf8(start, "start");
+        return action((callId, out) -> Native.fenceWrite(handle, held.lease().handle(), dialect, word, out));
     }
 
-    public String[] verify() {
+    public Action verify() {
         return action((callId, out) -> Native.fenceVerify(handle, out));
     }
 
-    public String[] executed(String result) {
+    public Action executed(String result) {
         byte[] value = Arguments.utf8(result, "result");
         return action((callId, out) -> Native.fenceExecuted(handle, value, out));
     }
 
-    public String[] failed(String sqlState, int code, String message) {
+    public Action failed(String sqlState, int code, String message) {
         byte[] state = Arguments.utf8(sqlState, "SQLSTATE");
         byte[] text = String.valueOf(message).getBytes(StandardCharsets.UTF_8);
         return action((callId, out) -> Native.fenceFailed(handle, state, code, text, out));
@@ -110,11 +128,7 @@ public final class NativeFence implements AutoCloseable {
         }
     }
 
-    private static String[] action(Call.Start event) {
-        return text(event).split("\0", -1);
-    }
-
-    private static String text(Call.Start call) {
-        return new String(Call.now(call).details(), StandardCharsets.UTF_8);
+    private static Action action(Call.Start event) {
+        return Json.read(Call.now(event).details(), Action.class);
     }
 }

@@ -2,12 +2,13 @@ package dev.fencelock.jdbc;
 
 import dev.fencelock.FencelockException;
 import dev.fencelock.NativeFence;
+import dev.fencelock.NativeFence.Action;
 import dev.fencelock.RustLock;
 import dev.fencelock.UnsupportedException;
 import dev.fencelock.jdbc.Fence.Session;
 import dev.fencelock.jdbc.Fence.Start;
 import java.sql.SQLException;
-import java.util.Arrays;
+import java.util.Locale;
 
 /** A database transaction in which {@link Fence#write} has written the fence. */
 public final class FencedTransaction {
@@ -28,7 +29,7 @@ public final class FencedTransaction {
         if (!session.isInTransaction()) {
             throw machine.noTransaction(false);
         }
-        run(machine.write(held, database(), start.ordinal()));
+        run(machine.write(held, database(), start.name().toLowerCase(Locale.ROOT)));
     }
 
     /**
@@ -63,13 +64,12 @@ public final class FencedTransaction {
     }
 
     /** Runs the statements that the core asks for, until its procedure ends. */
-    private void run(String[] action) throws SQLException {
+    private void run(Action action) throws SQLException {
         SQLException lastError = null;
         try {
-            while (action[0].equals("execute")) {
-                String[] values = Arrays.copyOfRange(action, 2, action.length);
+            while (action.kind.equals("execute")) {
                 try {
-                    action = machine.executed(session.execute(action[1], values));
+                    action = machine.executed(session.execute(action.sql, action.values));
                 } catch (SQLException error) {
                     lastError = error;
                     action = report(machine, error);
@@ -81,7 +81,7 @@ public final class FencedTransaction {
             }
             throw error;
         }
-        if (!action[0].equals("done")) {
+        if (!action.kind.equals("done")) {
             throw toException(action, lastError);
         }
     }
@@ -91,13 +91,13 @@ public final class FencedTransaction {
         return toException(report(machine, error), error);
     }
 
-    private static String[] report(NativeFence machine, SQLException error) {
+    private static Action report(NativeFence machine, SQLException error) {
         return machine.failed(error.getSQLState(), error.getErrorCode(), error.getMessage());
     }
 
-    private static SQLException toException(String[] action, SQLException lastError) {
-        if (action[0].equals("retry")) {
-            return new Retry(Long.parseLong(action[1]), Boolean.parseBoolean(action[2]), lastError);
+    private static SQLException toException(Action action, SQLException lastError) {
+        if (action.kind.equals("retry")) {
+            return new Retry(action.delay.toNanos(), action.release, lastError);
         }
         return lastError;
     }

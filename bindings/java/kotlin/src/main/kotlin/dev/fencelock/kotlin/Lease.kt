@@ -131,12 +131,9 @@ public class Lease internal constructor(
     private suspend fun releaseAfterBlock() {
         try {
             lease.releaseOnDrop()
-            withContext(NonCancellable) { translateErrors { lease.releaseAfterBlock() } }
+            withContext(NonCancellable) { translateErrors { lease.endBlock() } }
         } catch (_: ClosedException) {
             // The exit of the process releases it.
-        } catch (error: UnavailableException) {
-            val message = "${error.message}; the release continues in the background"
-            Library.write(System.Logger.Level.WARNING, message)
         }
     }
 

@@ -26,16 +26,15 @@ public class Lock internal constructor(
      * `withTimeout`, or use [withLock], which is always safe.
      *
      * @param timeout the time to wait for a lock that is taken; zero makes one attempt, which can
-     *   succeed; null for the lock's own timeout, which is forever by default. In a burst, or with
-     *   a slow or unreachable server, each name can take the longer of the timeout (30 s for zero)
-     *   and the request timeout, plus one request timeout.
+     *   succeed; null for the lock's own timeout, which is forever by default. A burst of calls or
+     *   a slow server can delay the end of the wait, within the bounds in `core/docs/api.md`.
      * @throws LockTimeoutException if the timeout expires
      * @throws InvalidArgumentException if the timeout is negative or longer than 10 years
      * @throws UnavailableException if an outage lasts until the timeout, or for 30 s without one,
      *   or if the client has more calls than the server answers in time
      */
     public suspend fun acquire(timeout: Duration? = null): Lease =
-        checkNotNull(awaitLease(translateErrors { lock.acquire(timeout?.seconds()) }))
+        checkNotNull(awaitLease(translateErrors { lock.acquire(timeout?.millis()) }))
 
     /**
      * Acquires the lock if it is free and has no waiters, or else returns null. It makes only one

@@ -1,9 +1,9 @@
 package dev.fencelock.spring;
 
 import dev.fencelock.Fencelock;
+import dev.fencelock.Internals;
 import dev.fencelock.LockOptions;
 import dev.fencelock.NamedLock;
-import dev.fencelock.OptionValues;
 import dev.fencelock.spring.autoconfigure.FencelockProperties;
 import java.util.List;
 
@@ -20,7 +20,7 @@ final class LockFactory {
 
     /** Checks the names and the options, and returns their lock without acquiring it. */
     NamedLock lock(List<String> names, LockOptions options) {
-        LockOptions withTtl = OptionValues.ttl(options) == null ? options.ttl(properties.getTtl()) : options;
+        LockOptions withTtl = Internals.ttl(options) == null ? options.ttl(properties.getTtl()) : options;
         return names.size() == 1 ? client.lock(names.get(0), withTtl) : client.lockAll(names, withTtl);
     }
 }

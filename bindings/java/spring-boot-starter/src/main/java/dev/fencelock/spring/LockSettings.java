@@ -1,7 +1,7 @@
 package dev.fencelock.spring;
 
+import dev.fencelock.Internals;
 import dev.fencelock.LockOptions;
-import dev.fencelock.OptionValues;
 import java.time.Duration;
 
 /** The settings of {@link Locked}, apart from the name. */
@@ -29,6 +29,6 @@ final class LockSettings {
 
     /** Returns the settings of a call that waits for a lock without a fence. */
     static LockSettings plain(LockOptions options) {
-        return new LockSettings(options, false, OptionValues.timeout(options), false);
+        return new LockSettings(options, false, Internals.timeout(options), false);
     }
 }

@@ -1,8 +1,8 @@
 package dev.fencelock.spring;
 
 import dev.fencelock.FencelockException;
+import dev.fencelock.Internals;
 import dev.fencelock.NamedLock;
-import dev.fencelock.OptionValues;
 import dev.fencelock.Reentry;
 import dev.fencelock.RustLock;
 import dev.fencelock.TransactionOptions;
@@ -206,7 +206,7 @@ final class LockedCall {
                     + " Unless it is shared, the lock lasts until the commit, so it can deadlock with other locks"
                     + " or rows. Lock all names where the transaction begins, in every caller");
         }
-        if (OptionValues.isShared(settings.options)) {
+        if (Internals.isShared(settings.options)) {
             // A reader has no write to protect, and its caller may need the exclusive lock next.
             return body.run();
         }

@@ -2,6 +2,7 @@ package dev.fencelock.spring.autoconfigure;
 
 import dev.fencelock.ClientOptions;
 import dev.fencelock.Fencelock;
+import dev.fencelock.Internals;
 import dev.fencelock.InvalidArgumentException;
 import java.util.ArrayList;
 import java.util.Arrays;
@@ -80,31 +81,16 @@ final class ClientFactory {
         if (StringUtils.hasText(properties.getReplicas())) {
             options = options.replicas(properties.getReplicas());
         }
-        String place = ServerUrl.withoutSecrets(url) + " (from " + origin + ")";
-        String collection = ServerUrl.collection(url);
         if (properties.getPrefix() != null) {
             options = options.prefix(properties.getPrefix());
-            place += ", with fencelock.prefix=\"" + properties.getPrefix() + "\"";
         }
         if (StringUtils.hasText(properties.getCollection())) {
-            collection = properties.getCollection();
-            options = options.collection(collection);
+            options = options.collection(properties.getCollection());
         }
-        if (ServerUrl.isMongoDb(url)) {
-            place += ", in the collection " + collection;
-        }
-        try {
-            Fencelock client = Fencelock.connect(url, options.lazy(true));
-            LogFactory.getLog(ClientFactory.class).info("fencelock keeps its locks in " + place);
-            return client;
-        } catch (InvalidArgumentException error) {
-            // The core quotes an invalid host, prefix, collection or root, which here may end with a password.
-            if (ServerUrl.isAmbiguous(url)) {
-                throw new InvalidArgumentException("the URL from " + origin + " is invalid, and has a second ? or a"
-                        + " stray =; separate its options with &, and percent-encode any other ? as %3F and = as %3D");
-            }
-            throw error;
-        }
+        Fencelock client = Fencelock.connect(url, options.lazy(true));
+        LogFactory.getLog(ClientFactory.class)
+                .info("fencelock keeps its locks in " + Internals.location(client) + " (from " + origin + ")");
+        return client;
     }
 
     /**

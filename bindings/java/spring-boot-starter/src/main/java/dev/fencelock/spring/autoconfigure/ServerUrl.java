@@ -10,8 +10,6 @@ import java.util.List;
 import java.util.Objects;
 import java.util.Set;
 import java.util.TreeSet;
-import java.util.regex.Matcher;
-import java.util.regex.Pattern;
 import org.springframework.beans.BeanWrapper;
 import org.springframework.beans.PropertyAccessorFactory;
 import org.springframework.boot.context.properties.ConfigurationProperties;
@@ -204,47 +202,5 @@ final class ServerUrl {
      */
     static String withoutPasswords(String url) {
         return url.replaceFirst("(?s)^([^/]*//[^:/?#]*:).*@", "$1@").replaceAll(PASSWORD_OPTION, "");
-    }
-
-    static boolean isMongoDb(String url) {
-        return StringUtils.startsWithIgnoreCase(url, "mongodb");
-    }
-
-    /**
-     * Returns true if the URL has a second {@code ?}, or an {@code =} in a part that says where the locks are. A
-     * password can be in any part of such a URL, because a separator may be mistyped or lack percent-encoding.
-     */
-    static boolean isAmbiguous(String url) {
-        return url.indexOf('?') != url.lastIndexOf('?')
-                || url.matches("(?s)[^?]*=[^?@]*(\\?.*)?|.*[?&]fl\\.(prefix|root|collection)=[^&]*=.*");
-    }
-
-    /** Returns the collection of a MongoDB URL's locks for the log. It doesn't depend on the URL's database. */
-    static String collection(String url) {
-        Matcher option = Pattern.compile(".*[?&]fl\\.collection=([^&]*)").matcher(url);
-        if (!option.lookingAt()) {
-            return "fencelock.locks";
-        }
-        return isAmbiguous(url) ? "***" : option.group(1);
-    }
-
-    /**
-     * Returns the URL without its credentials, and with only those options that say where the locks are. Of a MongoDB
-     * URL, only the hosts remain, and of an ambiguous URL only the scheme.
-     */
-    static String withoutSecrets(String url) {
-        String beforeOptions = url.split("\\?", 2)[0];
-        // An `@` among the options can be the end of a password too.
-        if (isAmbiguous(url) || url.lastIndexOf('@') > beforeOptions.length()) {
-            return url.substring(0, url.indexOf(':') + 1);
-        }
-        String server = beforeOptions.replaceFirst("(?s)(:/*).*@", "$1");
-        if (isMongoDb(url)) {
-            return server.replaceFirst("(//[^/]*)/.*", "$1");
-        }
-        List<String> shown = new ArrayList<>(
-                Arrays.asList(url.substring(beforeOptions.length()).split("[?&]")));
-        shown.removeIf(option -> !option.matches("fl\\.(prefix|root)=.*"));
-        return withOptions(server, shown);
     }
 }

@@ -1,0 +1,29 @@
+package dev.fencelock;
+
+import java.nio.charset.StandardCharsets;
+import java.time.Duration;
+
+/** Reads what the API hides. This class is public only for the Spring starter, and can change in any release. */
+public final class Internals {
+    private Internals() {}
+
+    /** Returns the ttl, or null if it isn't set. */
+    public static Duration ttl(LockOptions options) {
+        return (Duration) options.values.get("ttl");
+    }
+
+    /** Returns the timeout, or null if it isn't set. */
+    public static Duration timeout(LockOptions options) {
+        return (Duration) options.values.get("timeout");
+    }
+
+    /** Returns true for a reader. */
+    public static boolean isShared(LockOptions options) {
+        return options.shared;
+    }
+
+    /** Describes where the client keeps its locks, without any secret. */
+    public static String location(Fencelock client) {
+        return new String(Native.location(client.handle), StandardCharsets.UTF_8);
+    }
+}
