@@ -34,6 +34,7 @@ Object = dict[str, Any]
 
 FORMAT: Object = tomllib.loads((FOLDER / "format.toml").read_text("utf-8"))
 STEPS, CAPABILITIES, BACKENDS = FORMAT["steps"], FORMAT["capabilities"], FORMAT["backends"]
+LOCK_ARGUMENTS = STEPS["lock"]["arguments"].split()
 
 QUICK = os.environ.get("FENCELOCK_TEST_TIER") == "quick"
 ROOM_MS = 20_000  # the delay that a quick case must survive
@@ -107,7 +108,7 @@ def tests(language: str) -> list[Object]:
                     "name": f"{case['name']}[{backend}]",
                     "backend": backend,
                     "skip": f"needs {', '.join(lacking)}" if lacking else None,
-                    "steps": [] if lacking else [on(backend, step) for step in steps],
+                    "steps": [] if lacking else [on(backend, with_options(it)) for it in steps],
                 }
             )
     return found
@@ -141,6 +142,13 @@ def patient(step: Object) -> Object:
     if step["do"] != "connect" or "url" in step:
         return step
     return {key: ms for key, ms in PATIENT.items() if f"fl.{key}" not in url_times(step)} | step
+
+
+def with_options(step: Object) -> Object:
+    """Lists the options of a lock, so that a runner can fail on one that it doesn't know."""
+    if step["do"] not in ("lock", "lock_all"):
+        return step
+    return step | {"options": [key for key in step if f"{key}?" in LOCK_ARGUMENTS]}
 
 
 def on(backend: str, step: Object) -> Object:

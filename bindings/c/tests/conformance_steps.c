@@ -158,27 +158,35 @@ static void do_force_close(struct run *run, struct outcome *outcome) {
 
 static fencelock_lock_options *lock_options(const struct run *run) {
     fencelock_lock_options *options = fencelock_lock_options_new();
-    const json_t *value;
-    if ((value = json_object_get(run->step, "timeout_ms")) != NULL)
-        fencelock_lock_options_set_timeout_ms(options, to_millis(run, value));
-    if ((value = json_object_get(run->step, "ttl_ms")) != NULL)
-        fencelock_lock_options_set_ttl_ms(options, to_millis(run, value));
-    if ((value = json_object_get(run->step, "max_hold_ms")) != NULL)
-        fencelock_lock_options_set_max_hold_ms(options, to_millis(run, value));
-    if ((value = json_object_get(run->step, "min_hold_ms")) != NULL)
-        fencelock_lock_options_set_min_hold_ms(options, to_millis(run, value));
-    if ((value = json_object_get(run->step, "limit")) != NULL)
-        fencelock_lock_options_set_limit(options, (uint32_t)json_integer_value(value));
-    if ((value = json_object_get(run->step, "shared")) != NULL)
-        fencelock_lock_options_set_shared(options, json_is_true(value));
-    if ((value = json_object_get(run->step, "fair")) != NULL)
-        fencelock_lock_options_set_fair(options, json_is_true(value));
-    if ((value = json_object_get(run->step, "renew")) != NULL)
-        fencelock_lock_options_set_renew(options, json_is_true(value));
-    char *metadata = optional_text(run, run->step, "metadata");
-    if (metadata != NULL)
-        fencelock_lock_options_set_metadata(options, metadata);
-    free(metadata);
+    const json_t *keys = json_object_get(run->step, "options");
+    for (size_t i = 0; i < json_array_size(keys); i++) {
+        const char *key = json_string_value(json_array_get(keys, i));
+        const json_t *value = json_object_get(run->step, key);
+        char *text = NULL;
+        if (strcmp(key, "timeout_ms") == 0)
+            fencelock_lock_options_set_timeout_ms(options, to_millis(run, value));
+        else if (strcmp(key, "ttl_ms") == 0)
+            fencelock_lock_options_set_ttl_ms(options, to_millis(run, value));
+        else if (strcmp(key, "max_hold_ms") == 0)
+            fencelock_lock_options_set_max_hold_ms(options, to_millis(run, value));
+        else if (strcmp(key, "min_hold_ms") == 0)
+            fencelock_lock_options_set_min_hold_ms(options, to_millis(run, value));
+        else if (strcmp(key, "limit") == 0)
+            fencelock_lock_options_set_limit(options, (uint32_t)json_integer_value(value));
+        else if (strcmp(key, "shared") == 0)
+            fencelock_lock_options_set_shared(options, json_is_true(value));
+        else if (strcmp(key, "fair") == 0)
+            fencelock_lock_options_set_fair(options, json_is_true(value));
+        else if (strcmp(key, "renew") == 0)
+            fencelock_lock_options_set_renew(options, json_is_true(value));
+        else if (strcmp(key, "metadata") == 0)
+            fencelock_lock_options_set_metadata(options, text = optional_text(run, run->step, key));
+        else if (strcmp(key, "group") == 0)
+            fencelock_lock_options_set_group(options, text = optional_text(run, run->step, key));
+        else
+            CHECK_STR_EQ(key, "a known option");
+        free(text);
+    }
     return options;
 }
 

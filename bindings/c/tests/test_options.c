@@ -46,8 +46,10 @@ static void g1_the_limit_can_be_set_back(const void *unused) {
     fencelock_lock_options *options = fencelock_lock_options_new();
     SET_BACK(fencelock_lock_options_set_limit, 3, 1);
     CHECK_EQ(count_holders(client, options), 1);
+    /* As in every language, a reader has no limit, not even 1. */
+    fencelock_lock *lock;
     fencelock_lock_options_set_shared(options, true);
-    CHECK_EQ(count_holders(client, options), 4);
+    CHECK_CODE(fencelock_lock_new(client, "a", options, &lock, &err), FENCELOCK_INVALID_ARGUMENT);
     fencelock_lock_options_free(options);
     fencelock_client_free(client);
 }
@@ -73,10 +75,10 @@ static void each_setter_can_be_set_back(const void *unused) {
     CHECK_SETS_BACK(lock, renew, true, false);
     CHECK_SETS_BACK(lock, max_hold_ms, -1, 100);
     CHECK_SETS_BACK(lock, min_hold_ms, 0, 100);
-    CHECK_SETS_BACK(lock, limit, 1, 2);
     CHECK_SETS_BACK(lock, shared, false, true);
     CHECK_SETS_BACK(lock, fair, false, true);
     CHECK(fencelock_hash_options_for_test(NULL, lock) == fencelock_hash_options_for_test(NULL, NULL));
+    CHECK_SETS_BACK(lock, limit, 1, 2);
     CHECK_SETS_BACK(lock, metadata, "a", "b");
     CHECK_SETS_BACK(lock, group, "a", "b");
 

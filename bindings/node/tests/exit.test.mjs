@@ -279,3 +279,24 @@ ${wait}
     await client.close()
   },
 )
+
+for (const ending of ['', 'process.exit()']) {
+  const name = `g7 the exit logs an outage of the last block ${ending}`
+  test(name, { skip: SLOW }, async (t) => {
+    const { url, frozen } = await ownRedis(t)
+    const code = `
+const client = await fencelock.connect(process.argv[1], { requestTimeout: 700 })
+await client.lock('a').using(() => {
+  console.log('held')
+  return new Promise((resolve) => process.stdin.resume().once('end', resolve))
+})
+${ending}`
+    const program = new Program(t, code, url)
+    assert.equal(await program.line(), 'held')
+    await frozen(async () => {
+      program.process.stdin.end()
+      assert.equal((await program.ended).code, 0)
+    })
+    assert.match(program.errors, /the release continues in the background/)
+  })
+}

@@ -76,7 +76,7 @@ test('g7 a lease that is collected as garbage stays held, and a warning names it
     await resident()
     return warnings.length > 0
   })
-  assert.match(warnings[0].message, /a forgotten lease is still held/)
+  assert.match(warnings[0].message, /stays held: its lease was dropped.*`lock.using/)
   await sleep(4000)
   assert.equal((await client.inspect(name)).state, 'held')
   assert.ok(!signal.aborted)

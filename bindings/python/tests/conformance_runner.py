@@ -12,6 +12,7 @@ import threading
 import time
 from collections.abc import Callable, Coroutine, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
+from copy import copy
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -150,8 +151,8 @@ class CaseRunner:
         self.clients[step["client"]].close(force=True)
 
     def lock(self, step: Object) -> None:
-        times = dict.fromkeys(("timeout_ms", "ttl_ms", "max_hold_ms", "min_hold_ms"), seconds)
-        options = given(step, renew=bool, limit=int, shared=bool, fair=bool, metadata=str, **times)
+        readers = {key: seconds if key.endswith("_ms") else copy for key in step["options"]}
+        options = given(step, **readers)
         client = self.clients[step["client"]]
         self.locks[step["as"]] = client.lock(step["name"], **options)
 

@@ -153,7 +153,7 @@ def test_leaving_does_not_raise_unavailable(
     with caplog.at_level(logging.WARNING, "fencelock"):
         with client.lock(name, ttl=30):
             own_redis.freeze()
-        assert any("background" in record.message for record in caplog.records)
+        wait_until(lambda: "background" in caplog.text)
     own_redis.thaw()
     # The release continued, so the lock is free long before its ttl.
     client.lock(name).acquire(timeout=HANG_TIMEOUT).release()

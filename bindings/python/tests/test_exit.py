@@ -8,7 +8,7 @@ import time
 import pytest
 
 import fencelock
-from support import ENDED_DAEMON, HANG_TIMEOUT, Program, wait_until
+from support import ENDED_DAEMON, HANG_TIMEOUT, Program, RedisServer, wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -433,3 +433,18 @@ with lock:
             lease.release()
             assert program.line() == "entered"
             program.end()
+
+
+def test_g7_the_exit_logs_an_outage_of_the_last_block(own_redis: RedisServer) -> None:
+    code = """
+import sys, fencelock
+with fencelock.connect(sys.argv[1], request_timeout=0.7).lock("a"):
+    print("held", flush=True)
+    input()
+"""
+    with Program(code, own_redis.url) as program:
+        assert program.line() == "held"
+        own_redis.freeze()
+        _, errors = program.process.communicate("\n", timeout=HANG_TIMEOUT)
+        assert program.process.returncode == 0
+        assert "the release continues in the background" in errors

@@ -357,28 +357,25 @@ fn client_options(step: &Object) -> Result<ClientOptions, StepError> {
 }
 
 fn lock_options(step: &Object) -> Result<LockOptions, String> {
-    let mut options = LockOptions::new()
-        .timeout(optional_duration(step, "timeout_ms")?)
-        .max_hold(optional_duration(step, "max_hold_ms")?)
-        .min_hold(optional_duration(step, "min_hold_ms")?);
-    if let Some(ttl) = optional_duration(step, "ttl_ms")? {
-        options = options.ttl(ttl);
-    }
-    if step.contains_key("renew") {
-        options = options.renew(flag_of(step, "renew")?);
-    }
-    if let Some(limit) = step.get("limit") {
-        let limit = limit.as_u64().and_then(|limit| u32::try_from(limit).ok());
-        options = options.limit(limit.ok_or("no limit")?);
-    }
-    if step.contains_key("fair") {
-        options = options.fair(flag_of(step, "fair")?);
-    }
-    if step.contains_key("shared") && flag_of(step, "shared")? {
-        options = options.shared();
-    }
-    if let Some(metadata) = optional_text(step, "metadata")? {
-        options = options.metadata(metadata);
+    let mut options = LockOptions::new();
+    let listed = step.get("options").and_then(|it| it.as_array()).into_iter().flatten();
+    for key in listed.filter_map(|key| key.as_str()) {
+        let text = || optional_text(step, key)?.ok_or_else(|| format!("no {key}"));
+        let count = step[key].as_u64().and_then(|count| u32::try_from(count).ok());
+        options = match key {
+            "timeout_ms" => options.timeout(optional_duration(step, key)?),
+            "ttl_ms" => options.ttl(optional_duration(step, key)?.ok_or("no ttl")?),
+            "renew" => options.renew(flag_of(step, key)?),
+            "max_hold_ms" => options.max_hold(optional_duration(step, key)?),
+            "min_hold_ms" => options.min_hold(optional_duration(step, key)?),
+            "limit" => options.limit(count.ok_or("no limit")?),
+            "shared" if flag_of(step, key)? => options.shared(),
+            "shared" => options,
+            "fair" => options.fair(flag_of(step, key)?),
+            "metadata" => options.metadata(text()?),
+            "group" => options.group(text()?),
+            _ => panic!("unknown option {key}"),
+        };
     }
     Ok(options)
 }

@@ -20,23 +20,19 @@ const CONNECT = {
   root: ['root', plain],
   node_layout: ['nodeLayout', plain],
 }
-const LOCK = {
-  timeout_ms: ['timeout', millis],
-  ttl_ms: ['ttl', millis],
-  renew: ['renew', plain],
-  max_hold_ms: ['maxHold', millis],
-  min_hold_ms: ['minHold', millis],
-  limit: ['limit', plain],
-  shared: ['shared', plain],
-  fair: ['fair', plain],
-  metadata: ['metadata', plain],
-}
 const WAIT = { timeout_ms: ['timeout', millis] }
 
 /** Returns the options of a step by their names in this package. */
 function given(step, known) {
   const present = Object.entries(known).filter(([key]) => key in step)
   return Object.fromEntries(present.map(([key, [name, read]]) => [name, read(step[key])]))
+}
+
+/** Returns the options of a lock. The package rejects one that it doesn't know. */
+function lockOptions(step) {
+  const name = (key) => key.replace(/_ms$/, '').replace(/_(.)/g, (_, next) => next.toUpperCase())
+  const read = (key) => (key.endsWith('_ms') ? millis(step[key]) : step[key])
+  return Object.fromEntries(step.options.map((key) => [name(key), read(key)]))
 }
 
 export function withQuery(url, query) {
@@ -184,11 +180,11 @@ const STEPS = {
   force_close: (runner, step) => runner.clients.get(step.client).close({ force: true }),
   lock: async (runner, step) => {
     const client = runner.clients.get(step.client)
-    runner.locks.set(step.as, client.lock(step.name, given(step, LOCK)))
+    runner.locks.set(step.as, client.lock(step.name, lockOptions(step)))
   },
   lock_all: async (runner, step) => {
     const client = runner.clients.get(step.client)
-    runner.locks.set(step.as, client.lockAll(step.names, given(step, LOCK)))
+    runner.locks.set(step.as, client.lockAll(step.names, lockOptions(step)))
   },
   acquire: async (runner, step) =>
     runner.keep(step.as, await runner.locks.get(step.lock).acquire(given(step, WAIT))),

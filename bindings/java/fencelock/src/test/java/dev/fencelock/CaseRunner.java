@@ -182,30 +182,22 @@ final class CaseRunner implements AutoCloseable {
     }
 
     private static LockOptions lockOptions(JsonNode step) {
-        LockOptions options = LockOptions.defaults().timeout(optionalTime(step, "timeout_ms"));
-        if (step.has("ttl_ms")) {
-            options = options.ttl(time(step.get("ttl_ms")));
-        }
-        if (step.has("renew")) {
-            options = options.renew(step.get("renew").asBoolean());
-        }
-        if (step.has("max_hold_ms")) {
-            options = options.maxHold(time(step.get("max_hold_ms")));
-        }
-        if (step.has("min_hold_ms")) {
-            options = options.minHold(time(step.get("min_hold_ms")));
-        }
-        if (step.has("limit")) {
-            options = options.limit(step.get("limit").asInt());
-        }
-        if (step.has("fair")) {
-            options = options.fair(step.get("fair").asBoolean());
-        }
-        if (step.path("shared").asBoolean()) {
-            options = options.shared();
-        }
-        if (step.has("metadata")) {
-            options = options.metadata(step.get("metadata").asText());
+        LockOptions options = LockOptions.defaults();
+        for (JsonNode key : step.get("options")) {
+            JsonNode value = step.get(key.asText());
+            options = switch (key.asText()) {
+                case "timeout_ms" -> options.timeout(optionalTime(step, "timeout_ms"));
+                case "ttl_ms" -> options.ttl(time(value));
+                case "renew" -> options.renew(value.asBoolean());
+                case "max_hold_ms" -> options.maxHold(time(value));
+                case "min_hold_ms" -> options.minHold(time(value));
+                case "limit" -> options.limit(value.asInt());
+                case "shared" -> value.asBoolean() ? options.shared() : options;
+                case "fair" -> options.fair(value.asBoolean());
+                case "metadata" -> options.metadata(value.asText());
+                case "group" -> options.group(value.asText());
+                default -> throw new AssertionError("unknown option " + key);
+            };
         }
         return options;
     }

@@ -135,7 +135,7 @@ class ClientTest {
         // This backend rejects all credentials.
         Fencelock.connect("memory:", set.username(null).password(null)).close();
         ClientOptions withUser = set.sentinelAuth("x", "x");
-        assertFalse(withUser.sentinelAuth(null, "y").textOptions.containsKey("sentinel_user"));
+        assertEquals(null, withUser.sentinelAuth(null, "y").values.get("sentinel_user"));
     }
 
     @Test
@@ -436,7 +436,8 @@ class ClientTest {
             (unlocks ? (AutoCloseable) lock::unlock : held).close();
             Support.assertWithin(Duration.ofSeconds(2), Support.since(start));
             assertFalse(lock.isHeldByCurrentThread());
-            assertTrue(log.text.toString().matches("(?s).*" + name + "[^\n]*continues in the background.*"));
+            Support.awaitTrue(
+                    () -> log.text.toString().matches("(?s).*" + name + "[^\n]*continues in the background.*"));
             server.thaw();
             Support.awaitFree(client, name);
         }

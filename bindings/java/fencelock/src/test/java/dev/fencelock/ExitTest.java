@@ -71,6 +71,18 @@ class ExitTest {
     }
 
     @Test
+    void g7TheExitLogsAnOutageOfTheLastBlock() throws Exception {
+        try (RedisServer server = new RedisServer();
+                Support.Program jvm = new Support.Program("block", server.url, "a")) {
+            assertEquals("held", jvm.line());
+            server.freeze();
+            jvm.writeLine("");
+            String errors = new String(jvm.process.getErrorStream().readAllBytes());
+            assertTrue(errors.contains("the release continues in the background"), errors);
+        }
+    }
+
+    @Test
     void g7ASignalReleases() throws Exception {
         String url = Support.url("redis", directory);
         try (Fencelock client = Fencelock.connect(url);

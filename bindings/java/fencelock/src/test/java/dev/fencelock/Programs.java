@@ -33,6 +33,12 @@ final class Programs {
         NamedLock lock = client.lock(name, options);
         switch (arguments[0]) {
             case "held" -> lock.lock();
+            case "block" -> {
+                lock.lock();
+                System.out.println("held");
+                System.in.read();
+                lock.unlock();
+            }
             case "future" -> REACHABLE.add(lock.acquireAsync().get());
             case "forgotten" -> {
                 lock.acquire();

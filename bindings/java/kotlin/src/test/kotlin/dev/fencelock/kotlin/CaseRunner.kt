@@ -192,18 +192,22 @@ internal class CaseRunner(backend: String, directory: Path, scope: CoroutineScop
     }
 
     private fun lock(step: JsonNode) {
+        val unread = step["options"].map(JsonNode::asText).toMutableSet()
+        fun option(key: String) = step[key].also { unread -= key }
         locks[step.name] = client(step).lock(
             step["name"].asText(),
-            ttl = step["ttl_ms"]?.let(::time),
-            renew = step["renew"]?.asBoolean() ?: true,
-            maxHold = step["max_hold_ms"]?.let(::time),
-            minHold = step["min_hold_ms"]?.let(::time),
-            limit = step["limit"]?.asInt(),
-            fair = step["fair"]?.asBoolean() ?: false,
-            shared = step["shared"]?.asBoolean() ?: false,
-            metadata = step["metadata"]?.let(JsonNode::asText),
-            timeout = step.limit,
+            ttl = option("ttl_ms")?.let(::time),
+            renew = option("renew")?.asBoolean() ?: true,
+            maxHold = option("max_hold_ms")?.let(::time),
+            minHold = option("min_hold_ms")?.let(::time),
+            limit = option("limit")?.asInt(),
+            fair = option("fair")?.asBoolean() ?: false,
+            shared = option("shared")?.asBoolean() ?: false,
+            metadata = option("metadata")?.asText(),
+            group = option("group")?.asText(),
+            timeout = option("timeout_ms")?.let { step.limit },
         )
+        assertEquals(emptySet<String>(), unread, "unknown options")
     }
 
     private suspend fun inspectName(step: JsonNode): LockInfo {

@@ -50,6 +50,19 @@ class ExitTest {
     }
 
     @Test
+    fun g7TheExitLogsAnOutageOfTheLastBlock() = test {
+        RedisServer().use { server ->
+            Program("block", server.url).use { jvm ->
+                assertEquals("held", jvm.line())
+                server.freeze()
+                jvm.process.outputStream.close()
+                val errors = jvm.process.errorStream.bufferedReader().readText()
+                assertTrue("the release continues in the background" in errors, errors)
+            }
+        }
+    }
+
+    @Test
     fun memoryIsFlat() = test {
         Program("turns", "memory:").use { jvm ->
             val sizes = mutableListOf<Long>()

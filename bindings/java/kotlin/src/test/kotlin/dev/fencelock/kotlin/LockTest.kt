@@ -208,33 +208,12 @@ class LockTest {
     @Test
     fun g7AnUnclaimedGrantIsReleased() = test {
         with("memory") { client ->
-            val raw = client.client.lock(listOf("a"), dev.fencelock.kotlin.ffi.LockOptions(null, true, null, null, null, false, null, null))
+            val raw = client.client.lock(listOf("a"), emptyList())
             val attempt = raw.acquire(null)
             assertTrue(attempt.granted())
             assertEquals(LockInfo.State.HELD, client.inspect("a").state)
             attempt.destroy()
             awaitFree(client, "a")
-            val cancelled = raw.acquire(null)
-            assertTrue(cancelled.granted())
-            cancelled.cancel()
-            assertNull(cancelled.takeLease())
-            awaitFree(client, "a")
-        }
-    }
-
-    @Test
-    fun g7AnExplicitCancelEndsTheWait() = test {
-        with("memory") { client ->
-            val lease = client.lock("a").acquire()
-            val attempt = client.client
-                .lock(listOf("a"), dev.fencelock.kotlin.ffi.LockOptions(null, true, null, null, null, false, null, null)).acquire(null)
-            val wait = async { translateErrors { runCatching { attempt.granted() } } }
-            awaitQueued(client, "a", 1)
-            attempt.cancel()
-            val error = wait.await().exceptionOrNull()
-            assertTrue(error is dev.fencelock.kotlin.ffi.FencelockException.Cancelled, "$error")
-            awaitQueued(client, "a", 0)
-            lease.release()
         }
     }
 

@@ -62,6 +62,10 @@ internal object Programs {
                     val status = File("/proc/self/status").readLines()
                     println(status.first { it.startsWith("VmRSS") }.filter(Char::isDigit))
                 }
+                "block" -> lease.use {
+                    println("held")
+                    System.`in`.read()
+                }
                 "sleeping" -> {
                     println("held")
                     System.`in`.read()

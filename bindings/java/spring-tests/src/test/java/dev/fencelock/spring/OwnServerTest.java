@@ -85,7 +85,7 @@ class OwnServerTest {
         App app = redis("client-type=" + client, "port=" + port, "database=3");
         app.set(REDIS + "username=shop", REDIS + "password=shop" + PASSWORD);
         assertLocksInRedis(app.set("logging.level.dev.fencelock.spring=info"));
-        assertTrue(output.getAll().contains("keeps its locks in redis://localhost:" + port + "/3 (from Spring Boot"));
+        assertTrue(output.getAll().contains("keeps its locks in redis://localhost:" + port + "/3, with the prefix"));
         assertFalse(output.getAll().contains("p%40ss"));
     }
 

@@ -261,8 +261,8 @@ class PropertiesTest {
         App app = new App().set("fencelock.url=" + url, "fencelock.collection=" + property);
         app.set("logging.level.dev.fencelock.spring=info").start().close();
         assertThat(output.getAll())
-                .contains(
-                        "keeps its locks in mongodb://a.invalid (from fencelock.url), in the collection " + collection);
+                .contains("keeps its locks in mongodb://a.invalid, in the collection \"" + collection
+                        + "\" (from fencelock.url)");
     }
 
     @Test

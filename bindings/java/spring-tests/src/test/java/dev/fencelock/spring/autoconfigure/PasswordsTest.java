@@ -18,6 +18,7 @@ import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
 import org.slf4j.LoggerFactory;
 import org.springframework.boot.test.context.runner.ApplicationContextRunner;
@@ -148,24 +149,37 @@ class PasswordsTest {
         assertThat(outputOf(url, null)).doesNotContain(PARTS);
     }
 
+    @ParameterizedTest
+    @CsvSource(
+            delimiter = '|',
+            value = {
+                "redis://u:secret@a:1/2                             | redis://a:1/2, with",
+                "redis-sentinel://a,b/s?fl.sentinel_password=secret | redis-sentinel://a,b/s, with",
+                "redis://a?password=sec@ret                         | redis:*** (",
+                "memory:shop                                        | memory:shop ("
+            })
+    void theLogShowsNoSecret(String url, String shown) {
+        assertThat(outputOf(url, null)).contains("keeps its locks in " + shown).doesNotContain("secret", "sec@");
+    }
+
     @Test
     void whitespaceAroundAUrlDoesNotChangeTheLog() {
         assertThat(outputOf("\ufeff mongodb://shop:Zq7xK@a.invalid/?fl.collection=a.b\r\n", null))
-                .endsWith("in mongodb://a.invalid (from fencelock.url), in the collection a.b]");
+                .endsWith("in mongodb://a.invalid, in the collection \"a.b\" (from fencelock.url)]");
         assertThat(outputOf(" memory:\n", null)).contains("they exclude no other process");
     }
 
     @Test
     void aPasswordMayEndWithAnEqualsSign() {
         assertThat(outputOf("redis://:Zq7xK==@a/?fl.prefix=lock:", null))
-                .contains("keeps its locks in redis://a/?fl.prefix=lock: (");
+                .contains("keeps its locks in redis://a/, with the prefix \"lock:\" (");
     }
 
     @Test
     void anAmpersandEndsAPasswordInAnOption() {
         assertThat(outputOf("redis://a/?password=Zq7xK==&fl.prefix=lock:", null))
-                .contains("keeps its locks in redis://a/?fl.prefix=lock: (");
+                .contains("keeps its locks in redis://a/, with the prefix \"lock:\" (");
         assertThat(outputOf("mongodb://shop@a.invalid/?fl.password=Zq7xK&fl.collection=a.b", null))
-                .contains("in mongodb://a.invalid (from fencelock.url), in the collection a.b");
+                .contains("in mongodb://a.invalid, in the collection \"a.b\" (from fencelock.url)");
     }
 }

@@ -193,20 +193,4 @@ class ServerSettingsTest {
         assertRejected("no RedisConnectionFactory", new ApplicationContextRunner());
         assertRejected("both Redis and MongoDB", app("(Data)?Redis|Mongo", ""));
     }
-
-    @ParameterizedTest
-    @CsvSource(
-            delimiter = '|',
-            value = {
-                "redis://u:secret@a:1/2                            | redis://a:1/2",
-                "redis://:se@c/ret@a:1                             | redis://a:1",
-                "redis-sentinel://a,b/s?fl.sentinel_password=secret | redis-sentinel://a,b/s",
-                "redis://:sec?ret@a                                | redis:",
-                "redis://a?password=sec@ret                        | redis:",
-                "redis://a?password=secret&fl.prefix=lock:         | redis://a?fl.prefix=lock:",
-                "memory:shop                                       | memory:shop"
-            })
-    void theLogShowsNoSecret(String url, String shown) {
-        assertEquals(shown, ServerUrl.withoutSecrets(url));
-    }
 }
