@@ -70,7 +70,7 @@ pub(crate) fn check_place_in_url(option: &str, written: &str) -> Result<()> {
 
 fn ambiguous_error(option: &str, value: &str, slip: &str) -> Error {
     // A comment, another line or another option may contain a password.
-    let mut parts = value.split_inclusive(|c: char| c.is_control() || c == '#' || c == '=');
+    let mut parts = value.split_inclusive(|c: char| c.is_control() || "#=?".contains(c));
     let (shown, rest) = (parts.next().unwrap_or_default(), parts.next().map_or("", |_| "…"));
     Error::invalid(format!(
         "{option} {shown:?}{rest} has {slip}, so other clients may not share its locks; correct it, \

@@ -93,7 +93,7 @@ impl BackendUrl {
                 "the URL contains the control character or invisible mark {found:?}; remove it, or percent-encode it"
             )));
         }
-        let url = BackendUrl { is_ambiguous: is_ambiguous(whole, &options), scheme, url };
+        let url = BackendUrl { is_ambiguous: is_ambiguous(whole), scheme, url };
         url.check_sizes()?;
         CLIENT.check_texts(&options)?;
         let is_socket = |host: &str| host.starts_with("%2F") || host.starts_with("%2f");
@@ -266,15 +266,17 @@ impl BackendUrl {
             return error;
         }
         Error::invalid(
-            "the URL is invalid, and has a second ?, a stray = or a stray @; separate its options \
-             with &, and percent-encode any other ? as %3F, = as %3D and @ as %40",
+            "the URL is invalid, and has a second ? or a stray =; separate its options with &, and \
+             percent-encode any other ? as %3F and = as %3D",
         )
     }
 
     /// Describes where the locks are, without the login and without options that don't move them.
     /// Of an ambiguous URL, it only shows the scheme.
     pub(crate) fn location(&self, settings: &Settings) -> String {
-        if self.is_ambiguous {
+        // An `@` behind the hosts may be the end of a password that has a `/` or a `?`.
+        let has_late_at = self.split_login().is_some_and(|(_, rest)| rest.contains('@'));
+        if self.is_ambiguous || (has_late_at && !self.hosts().is_empty()) {
             return format!("{}:***", self.scheme);
         }
         let rest = self
@@ -322,14 +324,17 @@ fn credentials(url: &str) -> Option<&str> {
     (!credentials.starts_with('/')).then_some(credentials)
 }
 
-/// Returns true if a server's URL has a second `?`, an `@` among its options, or an `=` in a part
-/// that says where the locks are. A separator may then be mistyped or lack its percent-encoding.
-fn is_ambiguous(url: &str, options: &ClientOptions) -> bool {
+/// Returns true if a server's URL has a second `?`, or an `=` in a part that says where the locks
+/// are. A separator may then be mistyped or lack its percent-encoding.
+fn is_ambiguous(url: &str) -> bool {
     let (server, query) = url.split_once('?').unwrap_or((url, ""));
-    let place = [&options.prefix, &options.collection, &options.root].into_iter().flatten();
-    let mut shown = place.map(String::as_str).chain(server.rsplit('@').next());
+    let rest = server.split_once("//").map_or(server, |(_, rest)| rest);
+    let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
+    let options = query.split('&').filter_map(|pair| pair.split_once('='));
+    let places = options.filter(|pair| matches!(pair.0, "fl.prefix" | "fl.collection" | "fl.root"));
+    let mut shown = places.map(|pair| pair.1).chain(authority.rsplit('@').next()).chain([path]);
     let has_login = !url.starts_with("memory:") && !url.starts_with("file:");
-    has_login && (query.contains(['?', '@']) || shown.any(|part| part.contains('=')))
+    has_login && (query.contains('?') || shown.any(|part| part.contains('=')))
 }
 
 /// Rejects a text that isn't one plain URL. Errors show no part of it, because of its password.
@@ -400,6 +405,14 @@ mod tests {
         }
         for url in ["redis://u:a@b:c@h:1/", "redis://h/?password=a@b", "file:///a:b/c@d"] {
             assert!(BackendUrl::parse(url).is_ok(), "{url}");
+        }
+    }
+
+    #[test]
+    fn g10_an_error_shows_nothing_behind_a_second_question_mark() {
+        for url in ["redis://a/?fl.password?hunter2", "redis://a/?fl.prefix=a?password:hunter2#x"] {
+            let error = BackendUrl::parse(url).unwrap_err().to_string();
+            assert!(error.contains('?') && !error.contains("hunter2"), "{error}");
         }
     }
 
@@ -479,12 +492,16 @@ mod tests {
             ("zookeeper://u:p@a/shop?fl.root=/a", r#"zookeeper://a/shop, below the root "/a""#),
             ("unix://u:p@/a?pass=p&DB=1&fl.prefix=", r#"unix:///a?db=1, with the prefix """#),
             ("memory:a?fl.lazy=true", "memory:a"),
+            ("redis://a?fl.prefix=env%3Dprod:", r#"redis://a, with the prefix "env=prod:""#),
             ("file:///a=b", "file:///a=b"),
             ("redis://:pw==@a?password=pw==", r#"redis://a, with the prefix "fencelock:""#),
             ("redis-sentinel://a/main&fl.sentinel_password=hunter2", "redis-sentinel:***"),
             ("redis://a/?db=1?password=hunter2", "redis:***"),
             ("redis://a/?fl.prefix=lock:password=hunter2", "redis:***"),
             ("redis://hunter?2@a", "redis:***"),
+            ("zookeeper://a/app&fl.password=hun@ter2", "zookeeper:***"),
+            ("unix:///a.sock&password=hun@ter2", "unix:***"),
+            ("unix:///a@b.sock", r#"unix:///a@b.sock, with the prefix "fencelock:""#),
         ] {
             let (url, options) = BackendUrl::parse(url).unwrap();
             let settings = options.into_settings(url.backend_kind().unwrap()).unwrap();

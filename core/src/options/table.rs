@@ -211,6 +211,8 @@ impl<O: Default> Table<O> {
     /// Sets an option from a URL. Its range is checked later, because an option in code may win.
     pub(crate) fn set_from_url(&self, options: O, name: &str, value: &str) -> Result<O> {
         let Some(row) = self.names_in_urls().position(|it| it == name) else {
+            // A password may follow a mistyped `=`.
+            let name = name.split_inclusive('?').next().unwrap_or_default();
             let known = Vec::from_iter(self.names_in_urls()).join(", fl.");
             return Err(Error::invalid(format!(
                 "unknown option fl.{name}; expected one of fl.{known}"
