@@ -214,13 +214,14 @@ impl Lease {
     }
 
     /// Releases the lock at the end of a block, whose result an outage must not delay or replace.
+    /// Returns false if the release hasn't succeeded yet, so that a later call may retry it.
     ///
     /// # Errors
     ///
     /// Only `Lost`. Other errors are logged, because the work has run under the lock.
     #[doc(hidden)]
-    pub async fn end_block(&self) -> Result<()> {
-        let Err(error) = self.release_after_block().await else { return Ok(()) };
+    pub async fn end_block(&self) -> Result<bool> {
+        let Err(error) = self.release_after_block().await else { return Ok(true) };
         match error.kind() {
             ErrorKind::Lost => return Err(error),
             // The lease belongs to the parent process, or a forced close has taken over.
@@ -230,7 +231,7 @@ impl Lease {
             }
             _ => tracing::warn!(%error, "cannot release a lock, so others may wait for its ttl"),
         }
-        Ok(())
+        Ok(false)
     }
 
     /// Returns the warning about a held lease that the program has lost. `block` shows how its
@@ -279,7 +280,7 @@ impl Lease {
             () = lease.lost() => Err(lease.0.lost_error().into()),
         };
         let ended = lease.end_block().await;
-        result.and_then(|value| Ok(ended.map(|()| value)?))
+        result.and_then(|value| Ok(ended.map(|_| value)?))
     }
 
     /// Runs `work` in a fenced database transaction, and commits. You keep the lease, so you can

@@ -52,9 +52,13 @@ operation!(detach, |_, cancelled, lease: jlong| {
     Ok(cancellable(cancelled, get::<Lease>(lease)?.detach()))
 });
 
-// Java can't cancel a release, because cleanup must continue without the caller.
+// Java can't cancel a release, because cleanup must continue without the caller. The result is
+// false if the end of a block has only logged an error.
 operation!(release, |_, _, lease: jlong, ends_block: bool| {
-    Ok(get::<Lease>(lease)?.release(ends_block))
+    let lease = Lease::clone(&*get(lease)?).delivered();
+    Ok(async move {
+        if ends_block { lease.end_block().await } else { lease.release(false).await.map(|()| true) }
+    })
 });
 
 // Succeeds if the lease was lost, and is cancelled if it was released. The wait doesn't keep the

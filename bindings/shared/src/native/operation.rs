@@ -266,7 +266,7 @@ impl Lease {
         let lease = self.clone().delivered();
         async move {
             if ends_block {
-                lease.end_block().await
+                lease.end_block().await.map(drop)
             } else {
                 fencelock::Lease::release(&lease).await
             }

@@ -84,7 +84,7 @@ class ClientTest {
                 () -> Call.await((callId, out) -> Native.close(callId, 12345, false, out)));
         assertThrows(
                 InvalidArgumentException.class,
-                () -> Call.await((callId, out) -> Native.acquire(callId, 12345, null, 0, -1, out)));
+                () -> Call.await((callId, out) -> Native.acquire(callId, 12345, null, Double.NaN, out)));
         assertThrows(
                 FencelockException.class, () -> Call.await((callId, out) -> Native.release(callId, -1, false, out)));
         Native.freeLease(77);
@@ -103,7 +103,7 @@ class ClientTest {
             assertThrows(InvalidArgumentException.class, Fencelock::connect);
             InvalidArgumentException negative = assertThrows(
                     InvalidArgumentException.class, () -> client.lock("a").acquire(Duration.ofMillis(-1500)));
-            assertTrue(negative.getMessage().contains("-1500 ms"), negative.getMessage());
+            assertTrue(negative.getMessage().contains("-1.5 s"), negative.getMessage());
         }
     }
 
@@ -440,6 +440,20 @@ class ClientTest {
                     () -> log.text.toString().matches("(?s).*" + name + "[^\n]*continues in the background.*"));
             server.thaw();
             Support.awaitFree(client, name);
+        }
+    }
+
+    @Test
+    @Tag("slow")
+    void g7AReleaseAfterTheEndOfABlockRetries() throws Exception {
+        ClientOptions quick = ClientOptions.defaults().requestTimeout(Duration.ofMillis(700));
+        try (RedisServer server = new RedisServer();
+                Fencelock client = Fencelock.connect(server.url, quick)) {
+            RustLock held = client.lock("a", LockOptions.defaults().ttl(Duration.ofSeconds(6)))
+                    .acquire();
+            server.freeze();
+            held.close();
+            assertThrows(FencelockException.class, held::release);
         }
     }
 
