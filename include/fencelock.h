@@ -184,7 +184,8 @@ typedef struct fencelock_client fencelock_client;
  * fencelock_client_options_free(). You may use them for several calls, and free them as soon as a
  * call has returned.
  *
- * A setter cannot fail: fencelock_connect_with() reports the first invalid value.
+ * A setter cannot fail, and replaces the earlier value: fencelock_connect_with() reports the first
+ * option that is invalid.
  */
 typedef struct fencelock_client_options fencelock_client_options;
 
@@ -228,7 +229,8 @@ typedef struct fencelock_lock fencelock_lock;
  * fencelock_lock_options_new(), freed by the caller with fencelock_lock_options_free(). You may
  * use them for several calls, and free them as soon as a call has returned.
  *
- * A setter cannot fail: fencelock_lock_new() reports the first invalid value.
+ * A setter cannot fail, and replaces the earlier value: fencelock_lock_new() reports the first
+ * option that is invalid.
  */
 typedef struct fencelock_lock_options fencelock_lock_options;
 

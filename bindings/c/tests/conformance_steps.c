@@ -184,7 +184,7 @@ static fencelock_lock_options *lock_options(const struct run *run) {
         else if (strcmp(key, "group") == 0)
             fencelock_lock_options_set_group(options, text = optional_text(run, run->step, key));
         else
-            CHECK_STR_EQ(key, "a known option");
+            fail_step(run, "unknown option %s", key);
         free(text);
     }
     return options;
