@@ -13,7 +13,7 @@ mod socket;
 use std::cell::RefCell;
 
 use fencelock::{Error, ErrorKind};
-use fencelock_shared::javascript::millis;
+use fencelock_shared::model::to_float_millis;
 use fencelock_shared::subscriber::{self, Severity};
 use serde_json::{Value, json};
 
@@ -71,7 +71,7 @@ extern "C" fn socket_event(socket: u32, kind: u32) {
 #[unsafe(no_mangle)]
 extern "C" fn turn() {
     let delay = executor::run_until_stalled();
-    send(&json!({ "ended": calls::take_ended(), "delay": delay.map(millis) }));
+    send(&json!({ "ended": calls::take_ended(), "delay": delay.map(to_float_millis) }));
 }
 
 fn send(value: &Value) {
