@@ -109,7 +109,8 @@ class Handle {
 
 function connect(_, isBlocking, url, options) {
   rejectBlocking(isBlocking, 'await connect()')
-  const instance = /^memory:/i.test(url) ? sharedInstance() : new Instance(compiled, listener)
+  // The core ignores whitespace and invisible marks before a URL, and rejects other characters.
+  const instance = /^\W*memory:/i.test(url) ? sharedInstance() : new Instance(compiled, listener)
   const wrap = (handle) => new Client(instance, handle)
   return begin(instance, ['connect', url, options], { wrap })
 }
