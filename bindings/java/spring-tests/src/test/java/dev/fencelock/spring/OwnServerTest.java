@@ -162,7 +162,7 @@ class OwnServerTest {
         String url = Database.serverUrl("mongodb").replaceAll("&fl\\.[^&]*", "");
         App app = app("Mongo", MONGODB, "uri=" + url + "&maxLifeTimeMS=9000");
         assertLocksInMongoDb(app.set("logging.level.dev.fencelock.spring=info"));
-        assertTrue(output.getAll().contains("(from Spring Boot's properties), in the collection fencelock.locks"));
+        assertTrue(output.getAll().contains("in the collection \"fencelock.locks\" (from Spring Boot's properties)"));
     }
 
     @Test
