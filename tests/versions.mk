@@ -53,7 +53,7 @@ version-zookeeper-%:
 version-python-%:
 	$(call fetch-version,python)
 	$(VENV)/uv pip install --quiet --system-certs --python $(VERSION_FOLDER)/bin/python --reinstall-package fencelock \
-		target/wheels/dev/fencelock-*.whl 'pytest<9' pytest-timeout redis pymongo anyio trio asyncpg 'sqlalchemy[asyncio]' aiosqlite 'psycopg[binary,pool]'
+		target/wheels/dev/fencelock-*.whl 'pytest<9' pytest-timeout redis pymongo anyio trio werkzeug asyncpg 'sqlalchemy[asyncio]' aiosqlite 'psycopg[binary,pool]'
 	cd bindings/python && $(SERVERS) redis,postgresql $(VERSION_FOLDER)/bin/python -m pytest --junitxml=$(REPORTS)/pytest.xml \
 		$(patsubst %,tests/test_%.py,asyncio block conformance decorator interpreters late_leases lock name_values overlapping_blocks transaction)
 
