@@ -24,11 +24,16 @@ pub(crate) fn maybe_text(env: &Env<'_>, bytes: &Text<'_>) -> Result<Option<Strin
     String::from_utf8(bytes).map(Some).map_err(fault)
 }
 
-/// Returns the texts that `Arguments.texts` has joined.
-pub(crate) fn texts(env: &Env<'_>, joined: &Text<'_>) -> Result<Vec<String>> {
+/// Passes the texts that `Arguments.texts` has joined to `read`, without a copy of each.
+pub(crate) fn with_texts<T>(
+    env: &Env<'_>,
+    joined: &Text<'_>,
+    read: impl FnOnce(&[&str]) -> Result<T>,
+) -> Result<T> {
     let bytes = env.convert_byte_array(joined).map_err(fault)?;
     let texts = bytes.split_inclusive(|byte| *byte == END_OF_TEXT);
-    texts.map(|text| String::from_utf8(text[..text.len() - 1].to_vec()).map_err(fault)).collect()
+    let texts = texts.map(|text| std::str::from_utf8(&text[..text.len() - 1]).map_err(fault));
+    read(&texts.collect::<Result<Vec<_>>>()?)
 }
 
 /// Returns the milliseconds of `Arguments.millis`, where NaN stands for null.

@@ -11,13 +11,14 @@ use crate::bytes::{self, Text};
 use crate::call::{cancellable, free, get, handle};
 
 operation!(connect, |env, cancelled, url: Text<'l>, options: Text<'l>| {
-    let options = client_options("java", &bytes::texts(env, &options)?)?;
+    let options = bytes::with_texts(env, &options, |texts| client_options("java", texts))?;
     Ok(cancellable(cancelled, OpenClient::connect(bytes::maybe_text(env, &url)?, options)))
 });
 
 immediate!(lock, |env, client: jlong, names: Text<'l>, options: Text<'l>| {
-    let options = lock_options(&bytes::texts(env, &options)?)?;
-    handle(Arc::new(get::<OpenClient>(client)?.lock(bytes::texts(env, &names)?, options)?))
+    let options = bytes::with_texts(env, &options, |texts| lock_options(texts))?;
+    let client = get::<OpenClient>(client)?;
+    handle(Arc::new(bytes::with_texts(env, &names, |names| client.lock(names, options))?))
 });
 
 operation!(resume, |env, cancelled, client: jlong, trace: Text<'l>, detached: Text<'l>| {

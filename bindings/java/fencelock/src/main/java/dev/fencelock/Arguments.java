@@ -1,6 +1,6 @@
 package dev.fencelock;
 
-import java.io.ByteArrayOutputStream;
+import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.List;
@@ -18,23 +18,28 @@ final class Arguments {
         if (text == null) {
             return null;
         }
-        byte[] bytes = text.getBytes(StandardCharsets.UTF_8);
-        // `getBytes` replaces such a half with a `?`.
-        if (!text.equals(new String(bytes, StandardCharsets.UTF_8))) {
-            throw new InvalidArgumentException(what + " cannot be encoded as UTF-8");
+        for (int i = 0; i < text.length(); i++) {
+            // `codePointAt` joins a whole pair, and `getBytes` would replace a half with a `?`.
+            if (Character.isSurrogate(text.charAt(i)) && Character.isBmpCodePoint(text.codePointAt(i++))) {
+                throw new InvalidArgumentException(what + " cannot be encoded as UTF-8");
+            }
         }
-        return bytes;
+        return text.getBytes(StandardCharsets.UTF_8);
     }
 
     /** Joins texts into one array, because each array costs a call into the JVM. No UTF-8 contains 0xff. */
     static byte[] texts(List<String> texts, IntFunction<String> what) {
-        ByteArrayOutputStream joined = new ByteArrayOutputStream();
-        for (int i = 0; i < texts.size(); i++) {
-            byte[] text = utf8(texts.get(i), what.apply(i));
-            joined.write(text, 0, text.length);
-            joined.write(0xff);
+        byte[][] parts = new byte[texts.size()][];
+        int size = 0;
+        for (int i = 0; i < parts.length; i++) {
+            parts[i] = utf8(texts.get(i), what.apply(i));
+            size = Math.addExact(size, parts[i].length + 1);
         }
-        return joined.toByteArray();
+        ByteBuffer joined = ByteBuffer.allocate(size);
+        for (byte[] part : parts) {
+            joined.put(part).put((byte) 0xff);
+        }
+        return joined.array();
     }
 
     /** Returns the milliseconds of a time, and NaN for null. */

@@ -2,45 +2,60 @@ package dev.fencelock;
 
 import java.time.Duration;
 import java.util.ArrayList;
-import java.util.Collections;
-import java.util.LinkedHashMap;
 import java.util.List;
-import java.util.Map;
 
 /** The options that the program has set, by their names in the core's table. This class is immutable. */
 final class NamedValues {
-    static final NamedValues NONE = new NamedValues(Collections.emptyMap());
+    static final NamedValues NONE = new NamedValues(new ArrayList<>());
 
-    private final Map<String, Object> values;
+    /** Each name, followed by its value. A program may build its options for each lock, and a map is slow to copy. */
+    private final List<Object> pairs;
 
     /** Built on first use, because one object often serves many locks. */
     private volatile byte[] encoded;
 
-    private NamedValues(Map<String, Object> values) {
-        this.values = values;
+    private NamedValues(List<Object> pairs) {
+        this.pairs = pairs;
     }
 
     /** Returns a copy with this value, or without the option if the value is null. */
     NamedValues with(String name, Object value) {
-        Map<String, Object> changed = new LinkedHashMap<>(values);
-        changed.compute(name, (same, earlier) -> value);
+        List<Object> changed = new ArrayList<>(pairs.size() + 2);
+        for (int i = 0; i < pairs.size(); i += 2) {
+            if (!name.equals(pairs.get(i))) {
+                changed.add(pairs.get(i));
+                changed.add(pairs.get(i + 1));
+            }
+        }
+        if (value != null) {
+            changed.add(name);
+            changed.add(value);
+        }
         return new NamedValues(changed);
     }
 
     Object get(String name) {
-        return values.get(name);
+        for (int i = 0; i < pairs.size(); i += 2) {
+            if (name.equals(pairs.get(i))) {
+                return pairs.get(i + 1);
+            }
+        }
+        return null;
     }
 
-    /** Returns each name followed by its value, for native code. */
+    /** Returns the names and values as texts, for native code. */
     byte[] encode() {
         if (encoded == null) {
-            List<String> texts = new ArrayList<>();
-            values.forEach((name, value) -> {
-                texts.add(name);
-                texts.add(String.valueOf(value instanceof Duration ? Arguments.millis((Duration) value) : value));
-            });
+            List<String> texts = new ArrayList<>(pairs.size());
+            pairs.forEach(each -> texts.add(each instanceof Duration ? millis((Duration) each) : each.toString()));
             encoded = Arguments.texts(texts, index -> texts.get(index - index % 2));
         }
         return encoded;
+    }
+
+    /** Most times are whole milliseconds, which are much quicker to write. */
+    private static String millis(Duration time) {
+        double millis = Arguments.millis(time);
+        return millis == (long) millis ? Long.toString((long) millis) : Double.toString(millis);
     }
 }
