@@ -69,7 +69,6 @@ ON_REDIS = [
     ("Node, acquireSync", "Node", "fencelock-sync", "redis-semaphore"),
     ("Java, lock", "Java", "fencelock", "redisson"),
 ]
-OVER_LINK = [("Node, acquire, over the link", "Node", "fencelock", "redis-semaphore")]
 ON_ZOOKEEPER = [("ZooKeeper, Java, lock", "Java", "fencelock", "curator")]
 
 Key = TypeVar("Key")
@@ -138,19 +137,20 @@ def cells(runs: list[Run], base: list[Run]) -> list[str]:
     return [f"{rate(runs) / rate(base):.2f} ({rate(runs):,.0f}/s)", f"{longest:.2f} s"]
 
 
-def start_locks(rig: Rig, server: str, count: int) -> dict[str, list[Process]]:
+def start_locks(rig: Rig, server: str) -> dict[str, list[Process]]:
     """Returns warm workers for each lock of a server."""
     url = rig.link(server)
-    workers = dict.fromkeys(FENCELOCK, rig.workers(count, "callers.py", url))
+    workers = dict.fromkeys(FENCELOCK, rig.workers(PROCESSES, "callers.py", url))
     for peer in PEERS[server]:
-        workers[peer] = rig.workers(count, "Callers.java" if peer in IN_JAVA else "callers.py", url)
+        program = "Callers.java" if peer in IN_JAVA else "callers.py"
+        workers[peer] = rig.workers(PROCESSES, program, url)
     for way in workers:
-        contend(workers[way], way, CALLERS if count > 1 else 1, seconds=0.1)
+        contend(workers[way], way, CALLERS, seconds=0.1)
     return workers
 
 
 def hot(server: str, rig: Rig, rounds: int) -> Rows:
-    workers = start_locks(rig, server, PROCESSES)
+    workers = start_locks(rig, server)
     peers: dict[str, str] = {}
     for peer in PEERS[server]:
         peers |= {peer: peer, f"{peer} mutex": f"{peer} behind a mutex"}
@@ -233,21 +233,6 @@ def lone(rig: Rig, rounds: int) -> Rows:
             yield [title, body, f"{grants / seconds:,.0f}/s", *counts, f"{run.longest:.3f} s"]
 
 
-def free(rig: Rig, rounds: int) -> Rows:
-    workers: dict[tuple[str, str], Process] = {}
-    for server in PEERS:
-        workers |= {(server, way): one for way, [one] in start_locks(rig, server, 1).items()}
-
-    def run(key: tuple[str, str]) -> Run:
-        return contend([workers[key]], key[1], 1, seconds=0.15, warm_up=0.1)
-
-    times = median_times(in_rounds(list(workers), 3 * rounds, run))
-    yield ["A free lock", "Acquire and release", "Time, with the best peer as 1"]
-    for (server, way), seconds in times.items():
-        ratio = seconds / min(times[server, peer] for peer in PEERS[server])
-        yield [f"{server}: {FENCELOCK.get(way, way)}", f"{seconds * 1e3:.2f} ms", f"{ratio:.2f}"]
-
-
 def comparison(title: str, own: Times, peer: str, other: Times) -> list[str]:
     """Returns a row with the median of the rounds' ratios, which a slow round doesn't change."""
     ratio = median(median(a) / median(b) for a, b in zip(own, other, strict=True))
@@ -300,7 +285,6 @@ def languages(rig: Rig, rounds: int) -> Rows:
     url = direct_url("Redis")
     yield ["fencelock", "The other lock", "Ratio", "Median times"]
     yield from cycles(url, ON_REDIS, 30 * rounds)
-    yield from cycles(rig.link("Redis"), OVER_LINK, 10 * rounds)
     locks = ("fencelock", "redis-py")
     pairs = [[start_driver(rig, url, "Python", lock) for _ in range(2)] for lock in locks]
     # The first round warms up.
@@ -373,7 +357,6 @@ SECTIONS: dict[str, Callable[[Rig, int], Rows]] = {
     **{f"hot-{server.lower()}": partial(hot, server) for server in PEERS},
     "sale": sale,
     "lone": lone,
-    "free": free,
     "crowd": crowd,
     "replicas": replicas,
     "sentinel": sentinel,
