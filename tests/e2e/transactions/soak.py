@@ -22,7 +22,9 @@ MAX_NEW_DESCRIPTORS = 2
 # A heap that grows until its first collection would hide a leak, or look like one.
 FIXED_HEAPS = {
     "JAVA_TOOL_OPTIONS": "-Xms64m -Xmx64m -XX:+AlwaysPreTouch -XX:+UseSerialGC",
-    "NODE_OPTIONS": "--max-semi-space-size=1",
+    # V8 only collects its old generation after thousands of sales, which can be the whole run.
+    "NODE_OPTIONS": "--max-semi-space-size=1 --expose-gc "
+    "--import=data:text/javascript,setInterval(gc,5000).unref()",
 }
 
 
