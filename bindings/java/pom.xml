@@ -24,7 +24,7 @@
   </modules>
 
   <properties>
-    <maven.compiler.release>17</maven.compiler.release>
+    <maven.compiler.release>25</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
     <!-- Makes builds reproducible. -->
     <project.build.outputTimestamp>2026-01-01T00:00:00Z</project.build.outputTimestamp>
@@ -34,10 +34,10 @@
     <test.reports>${project.build.directory}/surefire-reports</test.reports>
     <!-- The profile all-tests adds the tests with @Tag("slow"). -->
     <excludedGroups>slow</excludedGroups>
-    <jackson.version>2.21.8</jackson.version>
-    <junit.version>5.14.4</junit.version>
-    <mariadb.version>3.5.7</mariadb.version>
-    <postgresql.version>42.7.8</postgresql.version>
+    <jackson.version>3.3.1</jackson.version>
+    <junit.version>6.1.3</junit.version>
+    <mariadb.version>4.0.0</mariadb.version>
+    <postgresql.version>42.7.15</postgresql.version>
   </properties>
 
   <build>
@@ -61,17 +61,16 @@
       <plugins>
         <plugin>
           <artifactId>maven-resources-plugin</artifactId>
-          <version>3.3.1</version>
+          <version>3.5.0</version>
         </plugin>
         <plugin>
           <artifactId>maven-compiler-plugin</artifactId>
-          <version>3.14.1</version>
+          <version>3.16.0</version>
           <configuration>
             <showWarnings>true</showWarnings>
             <compilerArgs>
-              <!-- The warning "try" would reject a block that holds a lock without using its variable.
-                   With "options", JDK 21 and later would reject Java 8 as obsolete. -->
-              <arg>-Xlint:all,-try,-processing,-options</arg>
+              <!-- The warning "try" would reject a block that holds a lock without using its variable. -->
+              <arg>-Xlint:all,-try,-processing</arg>
             </compilerArgs>
           </configuration>
           <executions>
@@ -85,10 +84,9 @@
         </plugin>
         <plugin>
           <artifactId>maven-surefire-plugin</artifactId>
-          <version>3.5.4</version>
+          <version>3.7.0</version>
           <configuration>
-            <!-- Without the first option, Java 24 and later print a warning for native libraries. The
-                 others make short programs faster. -->
+            <!-- Without the first option, Java warns about native libraries. The others make short programs faster. -->
             <argLine>--enable-native-access=ALL-UNNAMED -XX:TieredStopAtLevel=1 -XX:+UseSerialGC</argLine>
             <trimStackTrace>false</trimStackTrace>
             <!-- A test that hangs has its own timeout. This one ends tests that ignore interrupts. -->
@@ -105,7 +103,7 @@
         </plugin>
         <plugin>
           <artifactId>maven-jar-plugin</artifactId>
-          <version>3.4.2</version>
+          <version>3.5.1</version>
           <configuration>
             <archive>
               <manifestEntries>
@@ -116,22 +114,26 @@
         </plugin>
         <plugin>
           <artifactId>maven-antrun-plugin</artifactId>
-          <version>3.1.0</version>
+          <version>3.2.0</version>
+        </plugin>
+        <plugin>
+          <artifactId>maven-install-plugin</artifactId>
+          <version>3.2.0</version>
         </plugin>
         <plugin>
           <artifactId>maven-deploy-plugin</artifactId>
-          <version>3.1.4</version>
+          <version>3.2.0</version>
           <configuration>
             <skip>true</skip>
           </configuration>
         </plugin>
         <plugin>
           <artifactId>maven-source-plugin</artifactId>
-          <version>3.4.0</version>
+          <version>3.5.0</version>
         </plugin>
         <plugin>
           <artifactId>maven-javadoc-plugin</artifactId>
-          <version>3.11.3</version>
+          <version>3.12.0</version>
           <configuration>
             <quiet>true</quiet>
           </configuration>
@@ -139,6 +141,30 @@
       </plugins>
     </pluginManagement>
     <plugins>
+      <plugin>
+        <artifactId>maven-enforcer-plugin</artifactId>
+        <version>3.8.0</version>
+        <executions>
+          <execution>
+            <id>require-tools</id>
+            <goals>
+              <goal>enforce</goal>
+            </goals>
+            <configuration>
+              <rules>
+                <requireJavaVersion>
+                  <version>[25,)</version>
+                  <message>fencelock needs JDK 25 or later, but Maven runs on ${java.version}. Set JAVA_HOME to a newer JDK</message>
+                </requireJavaVersion>
+                <requireMavenVersion>
+                  <version>[3.10,)</version>
+                  <message>fencelock needs Maven 3.10 or later, but this is ${maven.version}. Upgrade Maven</message>
+                </requireMavenVersion>
+              </rules>
+            </configuration>
+          </execution>
+        </executions>
+      </plugin>
       <!-- The deploy plugin is skipped, and this gives the reason. -->
       <plugin>
         <artifactId>maven-antrun-plugin</artifactId>
@@ -161,7 +187,7 @@
       <plugin>
         <groupId>com.diffplug.spotless</groupId>
         <artifactId>spotless-maven-plugin</artifactId>
-        <version>3.5.1</version>
+        <version>3.12.0</version>
         <inherited>false</inherited>
         <configuration>
           <!-- The patterns can't leave this folder, and some Java files belong to no module. -->
@@ -178,7 +204,7 @@
               <exclude>**/node_modules/**</exclude>
             </excludes>
             <palantirJavaFormat>
-              <version>2.71.0</version>
+              <version>2.103.0</version>
             </palantirJavaFormat>
           </java>
         </configuration>
