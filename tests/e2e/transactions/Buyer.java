@@ -78,11 +78,10 @@ class Buyer {
         waitAt("ready");
         int count = way.endsWith(" in threads") ? THREADS : 1;
         Callable<Void> buyer = () -> keepBuying(lock, product, way);
-        ExecutorService threads = Executors.newFixedThreadPool(count);
-        List<Future<Void>> outcomes = threads.invokeAll(Collections.nCopies(count, buyer));
-        threads.shutdown();
-        for (Future<Void> outcome : outcomes) {
-            outcome.get();
+        try (ExecutorService threads = Executors.newFixedThreadPool(count)) {
+            for (Future<Void> outcome : threads.invokeAll(Collections.nCopies(count, buyer))) {
+                outcome.get();
+            }
         }
         System.out.println("done");
     }

@@ -3,6 +3,7 @@ package dev.fencelock;
 import dev.fencelock.Call.OnInterrupt;
 import dev.fencelock.HoldRegistry.Hold;
 import dev.fencelock.HoldRegistry.Ownership;
+import java.lang.ref.Reference;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.Optional;
@@ -68,7 +69,7 @@ enum Acquisition {
                         : Native.tryAcquire(callId, lock.handle, trace, out);
             } finally {
                 // The collector would free the handle with the lock.
-                Cleanable.keepReachable(lock);
+                Reference.reachabilityFence(lock);
             }
         };
     }

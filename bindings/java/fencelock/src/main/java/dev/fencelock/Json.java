@@ -1,8 +1,7 @@
 package dev.fencelock;
 
-import java.lang.reflect.Constructor;
-import java.lang.reflect.Parameter;
 import java.lang.reflect.ParameterizedType;
+import java.lang.reflect.RecordComponent;
 import java.lang.reflect.Type;
 import java.math.BigDecimal;
 import java.math.RoundingMode;
@@ -17,11 +16,10 @@ import java.util.Map;
 import java.util.function.Function;
 
 /**
- * Reads the JSON of the native library into objects, so that the jar needs no JSON library.
+ * Reads the JSON of the native library into records, so that the jar needs no JSON library.
  *
- * <p>Each class has one constructor. Its parameter {@code owner} gets the field of that name, and
- * the {@link Duration} {@code ttlLeft} gets {@code ttl_left_ms}. The parser expects valid JSON
- * without whitespace.
+ * <p>A component {@code owner} gets the field of that name, and the {@link Duration} {@code ttlLeft}
+ * gets {@code ttl_left_ms}. The parser expects valid JSON without whitespace.
  */
 final class Json {
     private final String text;
@@ -50,20 +48,20 @@ final class Json {
         if (value == null || type == String.class || type == boolean.class) {
             return value;
         }
-        if (value instanceof BigDecimal) {
-            return toNumberOrDuration((BigDecimal) value, type);
+        if (value instanceof BigDecimal number) {
+            return toNumberOrDuration(number, type);
         }
-        if (value instanceof String) {
-            return LockInfo.State.valueOf(((String) value).toUpperCase(Locale.ROOT));
+        if (value instanceof String state) {
+            return LockInfo.State.valueOf(state.toUpperCase(Locale.ROOT));
         }
-        if (!(type instanceof ParameterizedType)) {
+        if (!(type instanceof ParameterizedType generic)) {
             // A histogram arrives as the list of its buckets.
-            Object fields = type == Stats.Histogram.class ? Collections.singletonMap("buckets", value) : value;
-            return toObject((Map<?, ?>) fields, (Class<?>) type);
+            Object fields = type == Stats.Histogram.class ? Map.of("buckets", value) : value;
+            return toRecord((Map<?, ?>) fields, (Class<?>) type);
         }
-        Type[] arguments = ((ParameterizedType) type).getActualTypeArguments();
-        if (value instanceof List) {
-            return convertAll((List<?>) value, item -> convert(item, arguments[0]));
+        Type[] arguments = generic.getActualTypeArguments();
+        if (value instanceof List<?> items) {
+            return convertAll(items, item -> convert(item, arguments[0]));
         }
         Map<Object, Object> map = new LinkedHashMap<>();
         ((Map<?, ?>) value).forEach((key, item) -> map.put(key, convert(item, arguments[1])));
@@ -82,45 +80,60 @@ final class Json {
         return number.longValue();
     }
 
-    private static Object toObject(Map<?, ?> fields, Class<?> type) {
-        Constructor<?> constructor = type.getDeclaredConstructors()[0];
-        Parameter[] parameters = constructor.getParameters();
-        if (parameters.length != fields.size()) {
+    /** Creates a record, whose only constructor must be the canonical one. */
+    private static Object toRecord(Map<?, ?> fields, Class<?> type) {
+        RecordComponent[] components = type.getRecordComponents();
+        if (components.length != fields.size()) {
             throw new InternalException(type + " doesn't match the fields " + fields.keySet());
         }
-        Object[] values = new Object[parameters.length];
-        for (int i = 0; i < parameters.length; i++) {
-            Object field = fields.get(fieldName(parameters[i].getName(), parameters[i].getType()));
-            values[i] = convert(field, parameters[i].getParameterizedType());
+        Object[] values = new Object[components.length];
+        for (int i = 0; i < components.length; i++) {
+            values[i] = convert(fields.get(fieldName(components[i])), components[i].getGenericType());
         }
         try {
-            return constructor.newInstance(values);
+            return type.getDeclaredConstructors()[0].newInstance(values);
         } catch (ReflectiveOperationException e) {
-            // Reflection wraps even an OutOfMemoryError, which callers must see as it is.
-            if (e.getCause() instanceof Error) {
-                throw (Error) e.getCause();
-            }
-            throw new InternalException("cannot create " + type + ": " + e);
+            throw failure(type, e);
         }
     }
 
-    /** Returns the milliseconds of a duration, and any other value unchanged. */
-    static Object toPlainValue(Object value) {
-        if (!(value instanceof Duration)) {
-            return value;
+    /**
+     * Returns a record's fields as the CLI names them, for a method with {@code @JsonValue}. Jackson 2
+     * and 3 read that annotation, and the JVM ignores it in a program without Jackson.
+     */
+    static Map<String, Object> fields(Record value) {
+        Map<String, Object> fields = new LinkedHashMap<>();
+        for (RecordComponent component : value.getClass().getRecordComponents()) {
+            try {
+                Object field = component.getAccessor().invoke(value);
+                fields.put(fieldName(component), field instanceof Duration time ? millis(time) : field);
+            } catch (ReflectiveOperationException e) {
+                throw failure(value.getClass(), e);
+            }
         }
-        Duration duration = (Duration) value;
+        return fields;
+    }
+
+    private static InternalException failure(Class<?> type, ReflectiveOperationException e) {
+        // Reflection wraps even an OutOfMemoryError, which callers must see as it is.
+        if (e.getCause() instanceof Error error) {
+            throw error;
+        }
+        return new InternalException("cannot convert " + type + ": " + e);
+    }
+
+    private static BigDecimal millis(Duration duration) {
         int nanos = duration.getNano() % 1_000_000;
         BigDecimal millis = BigDecimal.valueOf(duration.toMillis());
         return nanos == 0 ? millis : millis.add(BigDecimal.valueOf(nanos, 6).stripTrailingZeros());
     }
 
-    static String fieldName(String javaName, Class<?> type) {
+    private static String fieldName(RecordComponent component) {
         StringBuilder name = new StringBuilder();
-        for (char c : javaName.toCharArray()) {
+        for (char c : component.getName().toCharArray()) {
             name.append(Character.isUpperCase(c) ? "_" : "").append(Character.toLowerCase(c));
         }
-        return name.append(type == Duration.class ? "_ms" : "").toString();
+        return name.append(component.getType() == Duration.class ? "_ms" : "").toString();
     }
 
     private Object parseValue() {

@@ -1,8 +1,7 @@
 package dev.fencelock;
 
-import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.Collection;
-import java.util.Collections;
 import java.util.List;
 import java.util.Objects;
 import java.util.TreeSet;
@@ -19,7 +18,7 @@ final class LockScope {
     private final boolean isSemaphore;
 
     LockScope(String name, LockOptions options) {
-        this.names = Collections.singletonList(Objects.requireNonNull(name, "name"));
+        this.names = List.of(Objects.requireNonNull(name, "name"));
         this.limit = limit(options);
         this.isSemaphore = options.limit != null;
     }
@@ -40,18 +39,11 @@ final class LockScope {
             }
             sorted.add(Objects.requireNonNull(name, "name"));
         }
-        return Collections.unmodifiableList(new ArrayList<>(sorted));
+        return List.copyOf(sorted);
     }
 
     private static int compareBytes(String first, String second) {
-        byte[] left = Arguments.utf8(first, "name");
-        byte[] right = Arguments.utf8(second, "name");
-        for (int i = 0; i < Math.min(left.length, right.length); i++) {
-            if (left[i] != right[i]) {
-                return Byte.toUnsignedInt(left[i]) - Byte.toUnsignedInt(right[i]);
-            }
-        }
-        return left.length - right.length;
+        return Arrays.compareUnsigned(Arguments.utf8(first, "name"), Arguments.utf8(second, "name"));
     }
 
     private static int limit(LockOptions options) {
@@ -78,7 +70,7 @@ final class LockScope {
 
     /** Returns the first name, which represents all of them. */
     String name() {
-        return names.get(0);
+        return names.getFirst();
     }
 
     /** Returns true if the held lease is at least as exclusive as this scope demands. */

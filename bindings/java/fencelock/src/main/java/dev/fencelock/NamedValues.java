@@ -47,7 +47,7 @@ final class NamedValues {
     byte[] encode() {
         if (encoded == null) {
             List<String> texts = new ArrayList<>(pairs.size());
-            pairs.forEach(each -> texts.add(each instanceof Duration ? millis((Duration) each) : each.toString()));
+            pairs.forEach(each -> texts.add(each instanceof Duration time ? millis(time) : each.toString()));
             encoded = Arguments.texts(texts, index -> texts.get(index - index % 2));
         }
         return encoded;

@@ -1,5 +1,6 @@
 package dev.fencelock;
 
+import java.lang.ref.Reference;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.Collection;
@@ -13,21 +14,8 @@ import java.util.List;
  */
 public final class NativeFence implements AutoCloseable {
     /** The next step. Its kind is {@code execute}, {@code retry}, {@code done} or {@code rethrow}. */
-    public static final class Action {
-        public final String kind;
-        public final String sql;
-        public final String[] values;
-        public final Duration delay;
-        public final boolean release;
-
-        Action(String kind, String sql, List<String> values, String column, Duration delay, boolean release) {
-            this.kind = kind;
-            this.sql = sql;
-            this.values = values.toArray(new String[0]);
-            this.delay = delay;
-            this.release = release;
-        }
-    }
+    public record Action(
+            String kind, String sql, List<String> values, String column, Duration delay, boolean release) {}
 
     private final Collection<String> names;
     private final long handle;
@@ -47,7 +35,7 @@ public final class NativeFence implements AutoCloseable {
         try {
             return new NativeFence(lock.scope.names(), lock.handle, false, options);
         } finally {
-            Cleanable.keepReachable(lock);
+            Reference.reachabilityFence(lock);
         }
     }
 

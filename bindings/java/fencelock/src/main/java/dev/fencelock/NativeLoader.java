@@ -7,10 +7,9 @@ import java.io.IOException;
 import java.io.InputStream;
 import java.io.OutputStream;
 import java.io.UncheckedIOException;
-import java.nio.channels.ClosedByInterruptException;
 import java.nio.file.Files;
 import java.nio.file.InvalidPathException;
-import java.nio.file.Paths;
+import java.nio.file.Path;
 import java.nio.file.StandardOpenOption;
 import java.nio.file.attribute.PosixFilePermission;
 import java.util.ArrayList;
@@ -21,6 +20,7 @@ import java.util.StringJoiner;
 import java.util.regex.Pattern;
 
 /** Loads the native library: from the library path, or else from the jar. */
+@SuppressWarnings("restricted") // The README tells users how to allow native access.
 final class NativeLoader {
     private static final String NAME = "fencelock_java";
     private static final String RESOURCE = "native/" + platform() + "/" + System.mapLibraryName(NAME);
@@ -84,7 +84,7 @@ final class NativeLoader {
     /** Returns false if other users could replace a file in the folder. */
     private static boolean onlyOwnerCanWrite(String folder) {
         try {
-            Set<PosixFilePermission> granted = Files.getPosixFilePermissions(Paths.get(folder));
+            Set<PosixFilePermission> granted = Files.getPosixFilePermissions(Path.of(folder));
             return !granted.contains(PosixFilePermission.GROUP_WRITE)
                     && !granted.contains(PosixFilePermission.OTHERS_WRITE);
         } catch (IOException | RuntimeException e) {
@@ -121,27 +121,15 @@ final class NativeLoader {
 
     /** Copies the library into a new file, which only this user can read and write. */
     static File copyTo(String folder) throws IOException {
-        File file = Files.createTempFile(Paths.get(folder), COPY_PREFIX, COPY_SUFFIX)
-                .toFile();
+        File file =
+                Files.createTempFile(Path.of(folder), COPY_PREFIX, COPY_SUFFIX).toFile();
         // `Files.copy` would replace the private file with one that has the default permissions.
         try (InputStream from = NativeLoader.class.getResourceAsStream(RESOURCE);
                 OutputStream to = Files.newOutputStream(file.toPath(), StandardOpenOption.WRITE)) {
             if (from == null) {
                 throw new IOException("the jar can't be opened, perhaps for lack of a file descriptor");
             }
-            byte[] buffer = new byte[1 << 16];
-            for (int count = from.read(buffer); count >= 0; count = from.read(buffer)) {
-                to.write(buffer, 0, count);
-            }
-        } catch (ClosedByInterruptException onJava8) {
-            // An interrupt must not leave the library unusable for all threads.
-            file.delete();
-            Thread.interrupted();
-            try {
-                return copyTo(folder);
-            } finally {
-                Thread.currentThread().interrupt();
-            }
+            from.transferTo(to);
         } catch (IOException e) {
             file.delete();
             throw e;

@@ -5,7 +5,6 @@ import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 import static org.junit.jupiter.api.Assertions.fail;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import java.math.BigDecimal;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Path;
@@ -25,6 +24,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
+import tools.jackson.databind.JsonNode;
 
 /** The state of one conformance case, and the steps that change it. */
 final class CaseRunner implements AutoCloseable {
@@ -94,7 +94,7 @@ final class CaseRunner implements AutoCloseable {
     /** Executes a step and checks its outcome. */
     void runStep(JsonNode step) throws Exception {
         try {
-            STEPS.get(step.get("do").asText()).execute(this, step);
+            STEPS.get(step.get("do").asString()).execute(this, step);
         } catch (FencelockException error) {
             if (!step.has("error")) {
                 throw error;
@@ -106,15 +106,15 @@ final class CaseRunner implements AutoCloseable {
     }
 
     private Fencelock client(JsonNode step) {
-        return clients.get(step.get("client").asText());
+        return clients.get(step.get("client").asString());
     }
 
     private RustLock lease(JsonNode step) {
-        return leases.get(step.get("lease").asText());
+        return leases.get(step.get("lease").asString());
     }
 
     private static String alias(JsonNode step) {
-        return step.get("as").asText();
+        return step.get("as").asString();
     }
 
     // Times.
@@ -122,8 +122,8 @@ final class CaseRunner implements AutoCloseable {
     static final Duration MAX_DURATION = Duration.ofSeconds(Long.MAX_VALUE, 999_999_999);
 
     private static Duration time(JsonNode millis) {
-        if (millis.isTextual()) {
-            assertEquals("max", millis.asText(), "Java has no such duration");
+        if (millis.isString()) {
+            assertEquals("max", millis.asString(), "Java has no such duration");
             return MAX_DURATION;
         }
         BigDecimal nanos = millis.decimalValue().movePointRight(6);
@@ -152,28 +152,28 @@ final class CaseRunner implements AutoCloseable {
             options = options.requestTimeout(time(step.get("request_timeout_ms")));
         }
         if (step.has("prefix")) {
-            options = options.prefix(step.get("prefix").asText());
+            options = options.prefix(step.get("prefix").asString());
         }
         if (step.has("collection")) {
-            options = options.collection(step.get("collection").asText());
+            options = options.collection(step.get("collection").asString());
         }
         if (step.has("root")) {
-            options = options.root(step.get("root").asText());
+            options = options.root(step.get("root").asString());
         }
         if (step.has("node_layout")) {
-            options = options.nodeLayout(step.get("node_layout").asText());
+            options = options.nodeLayout(step.get("node_layout").asString());
         }
         Fencelock client;
         if (step.has("url") && step.get("url").isNull()) {
             client = Fencelock.connect(options);
         } else {
-            String target = step.has("url") ? step.get("url").asText() : url;
+            String target = step.has("url") ? step.get("url").asString() : url;
             if (step.has("query")) {
-                target = Support.withQuery(target, step.get("query").asText());
+                target = Support.withQuery(target, step.get("query").asString());
             }
             if (step.has("credentials")) {
                 target = target.replaceFirst(
-                        "://", "://" + step.get("credentials").asText() + "@");
+                        "://", "://" + step.get("credentials").asString() + "@");
             }
             client = Fencelock.connect(target, options);
         }
@@ -184,8 +184,8 @@ final class CaseRunner implements AutoCloseable {
     private static LockOptions lockOptions(JsonNode step) {
         LockOptions options = LockOptions.defaults();
         for (JsonNode key : step.get("options")) {
-            JsonNode value = step.get(key.asText());
-            options = switch (key.asText()) {
+            JsonNode value = step.get(key.asString());
+            options = switch (key.asString()) {
                 case "timeout_ms" -> options.timeout(optionalTime(step, "timeout_ms"));
                 case "ttl_ms" -> options.ttl(time(value));
                 case "renew" -> options.renew(value.asBoolean());
@@ -194,8 +194,8 @@ final class CaseRunner implements AutoCloseable {
                 case "limit" -> options.limit(value.asInt());
                 case "shared" -> value.asBoolean() ? options.shared() : options;
                 case "fair" -> options.fair(value.asBoolean());
-                case "metadata" -> options.metadata(value.asText());
-                case "group" -> options.group(value.asText());
+                case "metadata" -> options.metadata(value.asString());
+                case "group" -> options.group(value.asString());
                 default -> throw new AssertionError("unknown option " + key);
             };
         }
@@ -203,7 +203,7 @@ final class CaseRunner implements AutoCloseable {
     }
 
     private void lock(JsonNode step) {
-        locks.put(alias(step), client(step).lock(step.get("name").asText(), lockOptions(step)));
+        locks.put(alias(step), client(step).lock(step.get("name").asString(), lockOptions(step)));
     }
 
     private void lockAll(JsonNode step) {
@@ -212,7 +212,7 @@ final class CaseRunner implements AutoCloseable {
 
     private static List<String> texts(JsonNode array) {
         List<String> texts = new ArrayList<>();
-        array.forEach(text -> texts.add(text.asText()));
+        array.forEach(text -> texts.add(text.asString()));
         return texts;
     }
 
@@ -222,32 +222,32 @@ final class CaseRunner implements AutoCloseable {
     }
 
     private void acquire(JsonNode step) {
-        NamedLock lock = locks.get(step.get("lock").asText());
+        NamedLock lock = locks.get(step.get("lock").asString());
         Duration limit = optionalTime(step, "timeout_ms");
         storeLease(alias(step), limit == null ? lock.acquire() : lock.acquire(limit));
     }
 
     private void resume(JsonNode step) {
         String text = step.has("text")
-                ? step.get("text").asText()
-                : detached.get(step.get("detached").asText());
+                ? step.get("text").asString()
+                : detached.get(step.get("detached").asString());
         storeLease(alias(step), client(step).resume(text));
     }
 
     private void tryAcquire(JsonNode step) {
-        Optional<RustLock> lease = locks.get(step.get("lock").asText()).tryAcquire();
+        Optional<RustLock> lease = locks.get(step.get("lock").asString()).tryAcquire();
         lease.ifPresent(actual -> storeLease(alias(step), actual));
         expect(step, lease.isPresent());
     }
 
     private void startAcquire(JsonNode step) {
-        NamedLock lock = locks.get(step.get("lock").asText());
+        NamedLock lock = locks.get(step.get("lock").asString());
         Duration limit = optionalTime(step, "timeout_ms");
         waiting.put(alias(step), limit == null ? lock.acquireAsync() : lock.acquireAsync(limit));
     }
 
     private void awaitAcquire(JsonNode step) throws Exception {
-        String name = step.get("lease").asText();
+        String name = step.get("lease").asString();
         try {
             storeLease(name, waiting.remove(name).get());
         } catch (ExecutionException e) {
@@ -256,7 +256,7 @@ final class CaseRunner implements AutoCloseable {
     }
 
     private void cancelAcquire(JsonNode step) {
-        assertTrue(waiting.remove(step.get("lease").asText()).cancel(true), "the acquire had already ended");
+        assertTrue(waiting.remove(step.get("lease").asString()).cancel(true), "the acquire had already ended");
     }
 
     private void waitLost(JsonNode step) throws Exception {
@@ -276,9 +276,9 @@ final class CaseRunner implements AutoCloseable {
     }
 
     private void token(JsonNode step) {
-        long own = tokens.get(step.get("lease").asText());
+        long own = tokens.get(step.get("lease").asString());
         for (JsonNode other : step.get("greater_than")) {
-            assertTrue(Long.compareUnsigned(own, tokens.get(other.asText())) > 0, other.asText());
+            assertTrue(Long.compareUnsigned(own, tokens.get(other.asString())) > 0, other.asString());
         }
     }
 
@@ -288,7 +288,7 @@ final class CaseRunner implements AutoCloseable {
     }
 
     private LockInfo inspectName(JsonNode step) {
-        String name = step.get("name").asText();
+        String name = step.get("name").asString();
         LockInfo info = client(step).inspect(name);
         assertEquals(name, info.name());
         return info;
@@ -323,25 +323,25 @@ final class CaseRunner implements AutoCloseable {
     }
 
     private void forceRelease(JsonNode step) {
-        String name = step.get("name").asText();
+        String name = step.get("name").asString();
         JsonNode token = step.get("token");
         if (token == null) {
             expect(step, client(step).forceRelease(name));
         } else {
-            expect(step, client(step).forceRelease(name, tokens.getOrDefault(token.asText(), token.asLong())));
+            expect(step, client(step).forceRelease(name, tokens.getOrDefault(token.asString(), token.asLong(0))));
         }
     }
 
     private void elapsed(JsonNode step) {
-        Duration actual = Support.since(stopwatches.get(step.get("since").asText()));
+        Duration actual = Support.since(stopwatches.get(step.get("since").asString()));
         assertBetween(actual, step.get("at_least_ms"), step.get("at_most_ms"));
     }
 
     private void redis(JsonNode step) throws Exception {
         List<String> words = new ArrayList<>();
-        words.add(step.get("command").asText());
-        words.add(prefix + step.get("name").asText());
-        step.get("arguments").forEach(word -> words.add(word.asText()));
+        words.add(step.get("command").asString());
+        words.add(prefix + step.get("name").asString());
+        step.get("arguments").forEach(word -> words.add(word.asString()));
         RedisServer.command(Support.server("redis"), words.toArray(String[]::new));
     }
 
@@ -354,13 +354,13 @@ final class CaseRunner implements AutoCloseable {
     }
 
     private static void assertError(JsonNode step, FencelockException error) {
-        assertEquals(step.get("error").asText(), error.code(), error.getMessage());
+        assertEquals(step.get("error").asString(), error.code(), error.getMessage());
         for (JsonNode part : step.path("says")) {
-            assertTrue(error.getMessage().contains(part.asText()), error.getMessage());
+            assertTrue(error.getMessage().contains(part.asString()), error.getMessage());
         }
         for (JsonNode part : step.path("hides")) {
             for (Throwable shown = error; shown != null; shown = shown.getCause()) {
-                assertTrue(!shown.toString().contains(part.asText()), "the error shows a secret");
+                assertTrue(!shown.toString().contains(part.asString()), "the error shows a secret");
             }
         }
     }
@@ -372,21 +372,22 @@ final class CaseRunner implements AutoCloseable {
     private void assertInfo(String key, JsonNode expected, LockInfo info) {
         List<LockInfo.Waiter> queue = info.queue();
         switch (key) {
-            case "state" -> assertEquals(expected.asText(), info.state().name().toLowerCase());
+            case "state" ->
+                assertEquals(expected.asString(), info.state().name().toLowerCase());
             case "owner" -> {
                 if (expected.isNull()) {
                     assertNull(info.owner());
-                } else if (expected.asText().equals("id")) {
+                } else if (expected.asString().equals("id")) {
                     assertTrue(info.owner().matches("[0-9a-f]{32}"), info.owner());
                 } else {
-                    assertEquals(expected.asText(), info.owner());
+                    assertEquals(expected.asString(), info.owner());
                 }
             }
-            case "token" -> assertEquals(expected.isNull() ? null : tokens.get(expected.asText()), info.token());
-            case "metadata" -> assertEquals(expected.isNull() ? null : expected.asText(), info.metadata());
+            case "token" -> assertEquals(expected.isNull() ? null : tokens.get(expected.asString()), info.token());
+            case "metadata" -> assertEquals(expected.isNull() ? null : expected.asString(), info.metadata());
             case "metadata_says" -> {
                 for (JsonNode part : expected) {
-                    assertTrue(info.metadata().contains(part.asText()), info.metadata());
+                    assertTrue(info.metadata().contains(part.asString()), info.metadata());
                 }
             }
             case "held_ms" -> assertTime(expected, info.held());
@@ -409,7 +410,7 @@ final class CaseRunner implements AutoCloseable {
                         queue.stream().map(LockInfo.Waiter::metadata).toList());
             }
             case "queue_owners" -> {
-                assertEquals("ids", expected.asText());
+                assertEquals("ids", expected.asString());
                 Set<String> owners = new HashSet<>();
                 owners.add(info.owner());
                 queue.forEach(waiter -> owners.add(waiter.owner()));

@@ -4,28 +4,29 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 import static org.junit.jupiter.api.Assumptions.assumeTrue;
 
-import com.fasterxml.jackson.databind.DeserializationFeature;
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.ObjectMapper;
 import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.FutureTask;
 import java.util.concurrent.TimeUnit;
 import org.junit.jupiter.api.DynamicTest;
-import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.TestFactory;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.api.parallel.Execution;
 import org.junit.jupiter.api.parallel.ExecutionMode;
+import tools.jackson.databind.DeserializationFeature;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.ObjectMapper;
+import tools.jackson.databind.json.JsonMapper;
 
 /**
  * Runs the cases of tests/conformance, one test for each case and backend. The README there
  * describes them.
  */
-@Tag("one-jdk")
 class ConformanceTest {
-    static final ObjectMapper JSON = new ObjectMapper().enable(DeserializationFeature.USE_BIG_DECIMAL_FOR_FLOATS);
+    static final ObjectMapper JSON = JsonMapper.builder()
+            .enable(DeserializationFeature.USE_BIG_DECIMAL_FOR_FLOATS)
+            .build();
 
     @TempDir
     static Path directory;
@@ -41,7 +42,7 @@ class ConformanceTest {
         assertEquals(0, script.waitFor());
         List<DynamicTest> tests = new ArrayList<>();
         for (JsonNode testCase : cases) {
-            String name = testCase.get("name").asText();
+            String name = testCase.get("name").asString();
             // `make test-java K=…` chooses tests by their names.
             if (name.contains(System.getProperty("cases", ""))) {
                 tests.add(DynamicTest.dynamicTest(name, () -> run(testCase)));
@@ -51,10 +52,10 @@ class ConformanceTest {
     }
 
     static void run(JsonNode testCase) throws Exception {
-        assumeTrue(testCase.get("skip").isNull(), testCase.get("skip").asText());
+        assumeTrue(testCase.get("skip").isNull(), testCase.get("skip").asString());
         String set = System.getenv("FENCELOCK_URL");
         assertTrue(set == null || set.isEmpty(), "unset FENCELOCK_URL for these tests");
-        try (CaseRunner runner = new CaseRunner(testCase.get("backend").asText(), directory)) {
+        try (CaseRunner runner = new CaseRunner(testCase.get("backend").asString(), directory)) {
             int number = 0;
             for (JsonNode step : testCase.get("steps")) {
                 number++;

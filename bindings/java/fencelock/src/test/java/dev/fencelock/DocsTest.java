@@ -24,8 +24,7 @@ class DocsTest {
     private static final Pattern URLS = Pattern.compile("\"(redis|mongodb|zookeeper)://[^\"]*\"");
 
     /** The code around an example. Variables of the example hide the variables here. */
-    private static final String TEMPLATE =
-            """
+    private static final String TEMPLATE = """
             import dev.fencelock.*;
             import java.sql.Connection;
             import java.time.Duration;
@@ -81,9 +80,7 @@ class DocsTest {
         Path folder = Files.createTempDirectory(directory, "page");
         Path source = Files.writeString(folder.resolve("Page.java"), TEMPLATE.formatted(body));
         String[] command = {
-            "--release",
-            "8",
-            "-Xlint:all,-try,-options",
+            "-Xlint:all,-try",
             "-Werror",
             "-proc:none",
             "-cp",

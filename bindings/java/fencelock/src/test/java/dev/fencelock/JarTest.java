@@ -14,7 +14,6 @@ import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
-import java.util.concurrent.TimeUnit;
 import java.util.jar.Attributes;
 import java.util.jar.JarEntry;
 import java.util.jar.JarFile;
@@ -31,8 +30,7 @@ import org.junit.jupiter.api.io.TempDir;
 class JarTest {
     private static final Path JAR = Path.of(System.getProperty("fencelock.jar"));
 
-    private static final String MAIN =
-            """
+    private static final String MAIN = """
             import dev.fencelock.*;
             import java.time.Duration;
 
@@ -59,11 +57,12 @@ class JarTest {
         assertEquals(0, Support.run(command));
     }
 
-    /** Runs a program with its own folder for temporary files, which must be empty afterwards. */
-    private static void assertRuns(String classPath, String main, String... arguments) throws Exception {
+    /** Runs a program, which must print no warning and leave no temporary file. */
+    private static void assertRuns(String... arguments) throws Exception {
         Path temporary = Files.createTempDirectory(project, "tmp");
-        List<String> options = List.of("-Djava.io.tmpdir=" + temporary);
-        try (Support.Program jvm = new Support.Program(classPath, options, main, arguments)) {
+        List<String> command = new ArrayList<>(List.of(Support.java("java"), "-Djava.io.tmpdir=" + temporary));
+        command.addAll(List.of(arguments));
+        try (Support.Program jvm = new Support.Program(command)) {
             assertEquals("held: true", jvm.end(0));
         }
         try (Stream<Path> left = Files.list(temporary)) {
@@ -72,16 +71,45 @@ class JarTest {
         }
     }
 
+    /** Returns the README's setting for native access, from the table's row that begins with these words. */
+    private static String advice(String row) throws Exception {
+        return Files.readAllLines(Path.of("../README.md")).stream()
+                .filter(line -> line.startsWith("| " + row))
+                .map(line -> line.split("\\|")[2].split("`")[1])
+                .findFirst()
+                .orElseThrow();
+    }
+
+    @Test
+    void javaWarnsWithoutNativeAccess() throws Exception {
+        List<String> command = List.of(Support.java("java"), "-cp", project + File.pathSeparator + JAR, "Main");
+        try (Support.Program jvm = new Support.Program(command)) {
+            String errors = new String(jvm.process.getErrorStream().readAllBytes());
+            assertTrue(errors.contains("A restricted method"), errors);
+            assertEquals("held: true", jvm.line());
+        }
+    }
+
     @Test
     void loadsFromTheClassPath() throws Exception {
-        assertRuns(project + File.pathSeparator + JAR, "Main");
+        assertRuns(advice("the class path"), "-cp", project + File.pathSeparator + JAR, "Main");
+    }
+
+    @Test
+    void loadsFromTheModulePath(@TempDir Path module) throws Exception {
+        Path info = Files.writeString(module.resolve("module-info.java"), "module shop { requires dev.fencelock; }");
+        Path main = Files.writeString(module.resolve("Main.java"), "package shop;" + MAIN);
+        String[] javac = {Support.java("javac"), "-p", "" + JAR, "-d", "" + module, "" + info, "" + main};
+        assertEquals(0, Support.run(javac));
+        assertRuns(advice("the module path"), "-p", module + File.pathSeparator + JAR, "-m", "shop/shop.Main");
     }
 
     @Test
     void worksWithOpenTelemetrysApiButWithoutItsContext() throws Exception {
         Path api = Path.of(
                 Span.class.getProtectionDomain().getCodeSource().getLocation().toURI());
-        assertRuns(project + File.pathSeparator + JAR + File.pathSeparator + api, "Main");
+        assertRuns(
+                advice("the class path"), "-cp", project + File.pathSeparator + JAR + File.pathSeparator + api, "Main");
     }
 
     @Test
@@ -90,7 +118,8 @@ class JarTest {
         Manifest manifest = new Manifest();
         manifest.getMainAttributes().put(Attributes.Name.MANIFEST_VERSION, "1.0");
         manifest.getMainAttributes().put(Attributes.Name.MAIN_CLASS, "Main");
-        manifest.getMainAttributes().putValue("Enable-Native-Access", "ALL-UNNAMED");
+        String[] line = advice("`java -jar`").split(": ");
+        manifest.getMainAttributes().putValue(line[0], line[1]);
         try (OutputStream file = Files.newOutputStream(fat);
                 JarOutputStream to = new JarOutputStream(file, manifest);
                 JarFile from = new JarFile(JAR.toFile())) {
@@ -105,7 +134,7 @@ class JarTest {
             to.putNextEntry(new JarEntry("Main.class"));
             Files.copy(project.resolve("Main.class"), to);
         }
-        assertRuns(null, null, "-jar", fat.toString());
+        assertRuns("-jar", fat.toString());
     }
 
     @Test
@@ -154,43 +183,6 @@ class JarTest {
         assertEquals(List.of(true, false), got);
         for (Object client : clients) {
             client.getClass().getMethod("close").invoke(client);
-        }
-    }
-
-    @Test
-    void worksOnJava8() throws Exception {
-        Process tools = new ProcessBuilder("../../../tests/scripts/tools.sh", "jdk", "8")
-                .redirectError(ProcessBuilder.Redirect.INHERIT)
-                .start();
-        String java = tools.inputReader().readLine();
-        assertEquals(0, tools.waitFor());
-        // The optional dependencies and a database driver, but not this module's class folders.
-        String classPath = Stream.of(System.getProperty("java.class.path").split(File.pathSeparator))
-                .filter(entry -> entry.matches(".*(micrometer|opentelemetry|sqlite).*\\.jar"))
-                .reduce(project + File.pathSeparator + JAR, (all, jar) -> all + File.pathSeparator + jar);
-        String source = "src/test/resources/OnJava8.java";
-        assertEquals(0, Support.run(java + "c", "-cp", classPath, "-d", project.toString(), source));
-
-        String url = Support.url("redis", project);
-        String database = "jdbc:sqlite:" + project.resolve("shop.db");
-        try (Fencelock client = Fencelock.connect(url);
-                Support.Program jvm = new Support.Program(List.of(java, "-cp", classPath, "OnJava8", url, database))) {
-            assertTrue(jvm.process.waitFor(60, TimeUnit.SECONDS), "it hangs");
-            assertEquals(
-                    """
-                    java: 1.8
-                    holds: 2
-                    timeout: true
-                    inherited: null
-                    handover: true
-                    loss: LOST
-                    committed: 7
-                    forgotten: true
-                    leases: 1.0
-                    hook: true""",
-                    jvm.end(0));
-            // The exit has released the locks, which would otherwise stay for 30 s.
-            assertEquals(List.of(), client.list());
         }
     }
 

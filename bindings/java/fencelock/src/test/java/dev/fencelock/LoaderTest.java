@@ -5,7 +5,6 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import static org.junit.jupiter.api.Assumptions.assumeTrue;
 
 import dev.fencelock.jdbc.Fence;
-import java.io.DataInputStream;
 import java.nio.MappedByteBuffer;
 import java.nio.channels.FileChannel;
 import java.nio.file.Files;
@@ -80,10 +79,13 @@ class LoaderTest {
     }
 
     @Test
-    void theClassesAreCompiledForJava8() throws Exception {
-        try (var bytes = new DataInputStream(Fencelock.class.getResourceAsStream("Fencelock.class"))) {
-            bytes.skipNBytes(6);
-            assertEquals(52, bytes.readUnsignedShort());
+    void anInterruptedThreadCanCopyTheLibrary() throws Exception {
+        long size = NativeLoader.copyTo(folder.toString()).length();
+        Thread.currentThread().interrupt();
+        try {
+            assertEquals(size, NativeLoader.copyTo(folder.toString()).length());
+        } finally {
+            assertTrue(Thread.interrupted());
         }
     }
 

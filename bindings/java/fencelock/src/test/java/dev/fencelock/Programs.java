@@ -188,12 +188,6 @@ final class Programs {
         Support.awaitQueued(client, lock.name(), 1);
         List<Object> all = new ArrayList<>(100_000);
         fillHeap(all);
-        // Each blocking call begins with this. The JVM recompiles its method handle after 127 calls.
-        for (int i = 0; i < 200; i++) {
-            if (Call.nativeWaitNanos() == 0) {
-                break;
-            }
-        }
         try {
             lock.unlock();
         } catch (OutOfMemoryError e) {

@@ -166,13 +166,12 @@ class ShortageTest {
     private static void limit(long pid, String resource) throws Exception {
         String status = Files.readString(Path.of("/proc/" + pid + "/status"));
         long size = 1024 * Long.parseLong(status.replaceAll("(?s).*VmSize:\\s*(\\d+).*", "$1"));
-        String limits =
-                switch (resource) {
-                    case "threads" -> "--as=" + (size + STACK_BYTES * 3 / 4) + ":";
-                    case "descriptors" -> "--nofile=3:";
-                    case "nothing" -> "--as=unlimited: --nofile=1000:";
-                    default -> throw new AssertionError(resource);
-                };
+        String limits = switch (resource) {
+            case "threads" -> "--as=" + (size + STACK_BYTES * 3 / 4) + ":";
+            case "descriptors" -> "--nofile=3:";
+            case "nothing" -> "--as=unlimited: --nofile=1000:";
+            default -> throw new AssertionError(resource);
+        };
         assertEquals(0, Support.run(("prlimit --pid " + pid + " " + limits).split(" ")));
     }
 }

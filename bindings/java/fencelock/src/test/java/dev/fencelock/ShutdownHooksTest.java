@@ -3,14 +3,9 @@ package dev.fencelock;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import java.nio.file.Path;
-import java.security.Permission;
 import java.time.Duration;
 import java.util.List;
-import java.util.logging.LogManager;
 import org.junit.jupiter.api.Tag;
-import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.condition.EnabledForJreRange;
-import org.junit.jupiter.api.condition.JRE;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
@@ -54,11 +49,6 @@ class ShutdownHooksTest {
                     runtime.addShutdownHook(new Thread(() -> renewAfterOtherHooks(main)));
                 }
                 case "first-use-in-hook" -> runtime.addShutdownHook(new Thread(acquire));
-                case "hooks-forbidden" -> {
-                    forbidHooks();
-                    acquire.run();
-                    runtime.halt(EXIT_CODE);
-                }
                 default -> throw new IllegalArgumentException(arguments[1]);
             }
             System.exit(EXIT_CODE);
@@ -72,19 +62,6 @@ class ShutdownHooksTest {
                 Thread.yield();
             }
             held.renew();
-        }
-
-        @SuppressWarnings("removal")
-        private static void forbidHooks() {
-            LogManager.getLogManager(); // a real policy lets the JDK add its own hooks
-            System.setSecurityManager(new SecurityManager() {
-                @Override
-                public void checkPermission(Permission permission) {
-                    if (permission.getName().equals("shutdownHooks")) {
-                        throw new SecurityException("no hooks");
-                    }
-                }
-            });
         }
     }
 
@@ -107,18 +84,6 @@ class ShutdownHooksTest {
             jvm.end(EXIT_CODE);
         }
         assertLeaves(url, LockInfo.State.FREE);
-    }
-
-    @Test
-    @EnabledForJreRange(max = JRE.JAVA_21, disabledReason = "Java 24 has no security manager")
-    void g13ASecurityManagerMayForbidHooks() throws Exception {
-        String url = Support.url("redis", directory);
-        try (Support.Program jvm = start(url, "hooks-forbidden", "-Djava.security.manager=allow")) {
-            // The JVM warns that security managers are deprecated.
-            String errors = new String(jvm.process.getErrorStream().readAllBytes());
-            assertEquals(EXIT_CODE, jvm.process.waitFor(), errors);
-        }
-        assertLeaves(url, LockInfo.State.HELD);
     }
 
     private static Support.Program start(String url, String ending, String... options) throws Exception {

@@ -16,8 +16,6 @@ import java.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
 import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.condition.EnabledForJreRange;
-import org.junit.jupiter.api.condition.JRE;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
@@ -42,7 +40,6 @@ class StressTest {
 
     @ParameterizedTest
     @ValueSource(strings = {"memory", "redis"})
-    @Tag("one-jdk")
     void g1TwoHundredThreadsExcludeEachOther(String backend) throws Exception {
         TestHooks.require();
         try (Fencelock client = Fencelock.connect(Support.url(backend, directory))) {
@@ -107,11 +104,8 @@ class StressTest {
      */
     @ParameterizedTest
     @ValueSource(strings = {"memory", "redis"})
-    @EnabledForJreRange(min = JRE.JAVA_21)
     void waitsOfVirtualThreadsPinNoCarrier(String backend) throws Exception {
-        // This method needs Java 21, and the tests are compiled for Java 17.
-        ExecutorService virtual = (ExecutorService)
-                Executors.class.getMethod("newVirtualThreadPerTaskExecutor").invoke(null);
+        ExecutorService virtual = Executors.newVirtualThreadPerTaskExecutor();
         try (Fencelock client = Fencelock.connect(Support.url(backend, directory))) {
             NamedLock lock = client.lock("a");
             lock.lock();
@@ -154,7 +148,6 @@ class StressTest {
 
     @ParameterizedTest
     @ValueSource(strings = {"memory", "file", "redis", "mongodb", "zookeeper"})
-    @Tag("one-jdk")
     void g7RandomCancellationsLeaveNothingBehind(String backend) throws Exception {
         TestHooks.require();
         // Some cancellations then meet an open request, and some come too late.
@@ -209,7 +202,6 @@ class StressTest {
     }
 
     @Test
-    @Tag("one-jdk")
     void memoryIsFlatOverDistinctNames() throws Exception {
         TestHooks.require();
         try (Fencelock client = Fencelock.connect("memory:")) {

@@ -223,9 +223,7 @@ final class Support {
             command.add("-XX:+UseSerialGC");
             command.add("--enable-native-access=ALL-UNNAMED");
             command.addAll(options);
-            if (main != null) {
-                command.addAll(List.of("-cp", classPath, main));
-            }
+            command.addAll(List.of("-cp", classPath, main));
             command.addAll(List.of(arguments));
             return command;
         }

@@ -132,8 +132,9 @@ class TransactionBodyTest {
     }
 
     private void assertBlocked(String name) {
-        assertThrows(LockTimeoutException.class, () -> other.lock(name)
-                .runInTransaction(source, Duration.ZERO, connection -> {}));
+        assertThrows(
+                LockTimeoutException.class,
+                () -> other.lock(name).runInTransaction(source, Duration.ZERO, connection -> {}));
     }
 
     @ParameterizedTest
@@ -161,8 +162,10 @@ class TransactionBodyTest {
                 Fencelock second = Fencelock.connect(redis)) {
             RustLock stale = first.lock("outer", options).acquire();
             assertTrue(second.forceRelease("outer"));
-            Exception error = assertThrows(InvalidArgumentException.class, () -> second.lock("outer")
-                    .runInTransaction(source, connection -> stale.runInTransaction(source, Shop::sell)));
+            Exception error = assertThrows(
+                    InvalidArgumentException.class,
+                    () -> second.lock("outer")
+                            .runInTransaction(source, connection -> stale.runInTransaction(source, Shop::sell)));
             assertTrue(error.getMessage().contains("newer lease"), error.getMessage());
             assertThrows(LockLostException.class, stale::close);
         }

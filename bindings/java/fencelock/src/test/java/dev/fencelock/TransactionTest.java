@@ -284,8 +284,9 @@ class TransactionTest {
     }
 
     private void assertTimesOut(DataSource source) {
-        LockTimeoutException error = assertThrows(LockTimeoutException.class, () -> other.lock("product/1")
-                .runInTransaction(source, SHORT_TIME, Shop::sell));
+        LockTimeoutException error = assertThrows(
+                LockTimeoutException.class,
+                () -> other.lock("product/1").runInTransaction(source, SHORT_TIME, Shop::sell));
         assertTrue(error.getMessage().contains("is still open in"), error.getMessage());
         NamedLock limited = other.lock("product/1", LockOptions.defaults().timeout(SHORT_TIME));
         assertThrows(LockTimeoutException.class, () -> limited.runInTransaction(source, Shop::sell));

@@ -15,8 +15,7 @@ import org.junit.jupiter.params.provider.ValueSource;
 /** Tests that a block doesn't compile if it never acquires the lock. */
 @Tag("slow")
 class TypesTest {
-    private static final String TEMPLATE =
-            """
+    private static final String TEMPLATE = """
             import dev.fencelock.*;
 
             class Block {

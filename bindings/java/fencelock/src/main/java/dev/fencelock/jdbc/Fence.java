@@ -158,7 +158,7 @@ public final class Fence implements AutoCloseable {
     }
 
     <T, E extends Throwable> T run(Body<T, E> body) throws E, SQLException {
-        try (Cleanup cleanup = this::closeUnlessKept) {
+        try (Cleanup _ = this::closeUnlessKept) {
             while (true) {
                 acquire();
                 try {
@@ -204,7 +204,7 @@ public final class Fence implements AutoCloseable {
     }
 
     private NativeFence machine() {
-        return machines.get(machines.size() - 1);
+        return machines.getLast();
     }
 
     private void addMachineForLease() {
@@ -271,8 +271,8 @@ public final class Fence implements AutoCloseable {
     }
 
     private SQLException noteRetry(SQLException error) {
-        if (error instanceof Retry) {
-            retry = (Retry) error;
+        if (error instanceof Retry requested) {
+            retry = requested;
         }
         return error;
     }

@@ -67,9 +67,10 @@ public final class FencedTransaction {
     private void run(Action action) throws SQLException {
         SQLException lastError = null;
         try {
-            while (action.kind.equals("execute")) {
+            while (action.kind().equals("execute")) {
                 try {
-                    action = machine.executed(session.execute(action.sql, action.values));
+                    action = machine.executed(
+                            session.execute(action.sql(), action.values().toArray(String[]::new)));
                 } catch (SQLException error) {
                     lastError = error;
                     action = report(machine, error);
@@ -81,7 +82,7 @@ public final class FencedTransaction {
             }
             throw error;
         }
-        if (!action.kind.equals("done")) {
+        if (!action.kind().equals("done")) {
             throw toException(action, lastError);
         }
     }
@@ -96,8 +97,8 @@ public final class FencedTransaction {
     }
 
     private static SQLException toException(Action action, SQLException lastError) {
-        if (action.kind.equals("retry")) {
-            return new Retry(action.delay.toNanos(), action.release, lastError);
+        if (action.kind().equals("retry")) {
+            return new Retry(action.delay().toNanos(), action.release(), lastError);
         }
         return lastError;
     }

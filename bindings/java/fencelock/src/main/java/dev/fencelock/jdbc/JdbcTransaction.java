@@ -106,8 +106,8 @@ public final class JdbcTransaction {
     }
 
     private void commit() throws SQLException {
-        if (nestedFailure instanceof FencelockException) {
-            throw (FencelockException) nestedFailure;
+        if (nestedFailure instanceof FencelockException error) {
+            throw error;
         } else if (nestedFailure != null) {
             throw new SQLTransactionRollbackException(
                     "the body caught an exception of a nested call, so the transaction can't commit", nestedFailure);

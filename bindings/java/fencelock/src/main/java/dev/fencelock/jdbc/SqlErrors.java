@@ -43,15 +43,12 @@ final class SqlErrors {
     private static SQLException copyWithoutCause(SQLException error) {
         String message = NativeFence.reword(error.getMessage());
         String state = error.getSQLState();
-        if (error instanceof SQLRecoverableException) {
-            return new SQLRecoverableException(message, state, error.getErrorCode());
-        }
-        if (error instanceof SQLTransientConnectionException) {
-            return new SQLTransientConnectionException(message, state, error.getErrorCode());
-        }
-        if (error instanceof SQLNonTransientConnectionException) {
-            return new SQLNonTransientConnectionException(message, state, error.getErrorCode());
-        }
-        return new SQLException(message, state, error.getErrorCode());
+        int code = error.getErrorCode();
+        return switch (error) {
+            case SQLRecoverableException _ -> new SQLRecoverableException(message, state, code);
+            case SQLTransientConnectionException _ -> new SQLTransientConnectionException(message, state, code);
+            case SQLNonTransientConnectionException _ -> new SQLNonTransientConnectionException(message, state, code);
+            default -> new SQLException(message, state, code);
+        };
     }
 }

@@ -84,15 +84,7 @@ public final class FencelockMetrics implements MeterBinder {
         return clock.monotonicTime() - snapshotTime < MAX_SNAPSHOT_AGE_NANOS ? snapshot : takeSnapshot();
     }
 
-    private static final class GroupMeters {
-        private final FencelockMetrics metrics;
-        private final String name;
-
-        GroupMeters(FencelockMetrics metrics, String name) {
-            this.metrics = metrics;
-            this.name = name;
-        }
-
+    private record GroupMeters(FencelockMetrics metrics, String name) {
         void register(MeterRegistry registry, Set<String> outcomes) {
             gauge("fencelock.pending_requests", Stats::waiting, registry);
             gauge("fencelock.leases", Stats::held, registry);
