@@ -39,7 +39,7 @@ fn parse_pattern(pattern: &str) -> Result<Pattern, PatternError> {
 
 fn table(locks: &[LockInfo]) -> String {
     let mut table = Table::new();
-    table.load_preset(presets::NOTHING);
+    table.load_style(presets::NOTHING);
     table.set_header(["NAME", "STATE", "TOKEN", "HELD", "TTL LEFT", "WAITING", "HOLDER"]);
     for lock in locks {
         let shown = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());

@@ -23,7 +23,7 @@ pub fn client_options(language: &'static str, texts: &[impl AsRef<str>]) -> Resu
 }
 
 fn from_texts<O: Default>(table: &Table<O>, texts: &[impl AsRef<str>]) -> Result<O> {
-    texts.chunks_exact(2).try_fold(O::default(), |options, pair| {
+    texts.as_chunks::<2>().0.iter().try_fold(O::default(), |options, pair| {
         let (name, text) = (pair[0].as_ref(), pair[1].as_ref());
         let value = match (table.kind(name)?, text.trim().parse()) {
             (Kind::Time, Ok(millis)) => Value::Seconds(seconds(millis)),

@@ -4,7 +4,6 @@ pub(crate) mod callbacks;
 pub mod clients;
 pub mod exit;
 pub mod handles;
-pub mod jvm;
 pub mod log;
 pub mod operation;
 pub mod panic;
