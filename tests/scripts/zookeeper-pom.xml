@@ -10,7 +10,8 @@
   <packaging>pom</packaging>
 
   <properties>
-    <zookeeper.version>3.8.6</zookeeper.version>
+    <zookeeper.version>3.10.0</zookeeper.version>
+    <netty.version>4.2.22.Final</netty.version>
   </properties>
 
   <dependencies>
@@ -29,18 +30,28 @@
     <dependency>
       <groupId>org.slf4j</groupId>
       <artifactId>slf4j-simple</artifactId>
-      <version>2.0.17</version>
+      <version>2.0.20</version>
     </dependency>
-    <!-- Only the server needs these two, so ZooKeeper's own pom doesn't bring them. -->
+    <!-- Only the server needs these, so ZooKeeper's own pom doesn't bring them. Netty is for TLS. -->
+    <dependency>
+      <groupId>io.netty</groupId>
+      <artifactId>netty-handler</artifactId>
+      <version>${netty.version}</version>
+    </dependency>
+    <dependency>
+      <groupId>io.netty</groupId>
+      <artifactId>netty-transport-classes-epoll</artifactId>
+      <version>${netty.version}</version>
+    </dependency>
     <dependency>
       <groupId>io.dropwizard.metrics</groupId>
       <artifactId>metrics-core</artifactId>
-      <version>4.2.39</version>
+      <version>4.2.40</version>
     </dependency>
     <dependency>
       <groupId>org.xerial.snappy</groupId>
       <artifactId>snappy-java</artifactId>
-      <version>1.1.10.8</version>
+      <version>1.1.10.13</version>
     </dependency>
   </dependencies>
 </project>

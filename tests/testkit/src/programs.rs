@@ -7,6 +7,10 @@ use std::path::{Path, PathBuf};
 pub const REDIS_SERVER: &str = "FENCELOCK_TEST_REDIS_SERVER";
 /// The variable that names another `mongod`.
 pub const MONGOD: &str = "FENCELOCK_TEST_MONGOD";
+/// The variable that names another `postgres`.
+pub const POSTGRES: &str = "FENCELOCK_TEST_POSTGRES";
+/// The variable that names another `mysqld`.
+pub const MYSQLD: &str = "FENCELOCK_TEST_MYSQLD";
 /// The variable that names another `java` for ZooKeeper.
 pub const JAVA: &str = "FENCELOCK_TEST_JAVA";
 /// The variable that names the jars of another ZooKeeper.
@@ -32,6 +36,16 @@ pub fn mongod() -> String {
     variable(MONGOD).unwrap_or_else(|| find("mongod"))
 }
 
+/// Returns the path of `postgres`.
+pub fn postgres() -> String {
+    variable(POSTGRES).unwrap_or_else(|| find("postgres"))
+}
+
+/// Returns the path of MySQL's `mysqld`.
+pub fn mysqld() -> String {
+    variable(MYSQLD).unwrap_or_else(|| find("mysqld"))
+}
+
 /// Returns the path of `java`.
 pub fn java() -> String {
     variable(JAVA).unwrap_or_else(|| find("java"))
@@ -50,9 +64,7 @@ pub fn zookeeper_classpath() -> String {
 pub fn find(name: &str) -> String {
     let mut dirs = vec![repository().join("target/tools/bin")];
     dirs.extend(env::split_paths(&env::var_os("PATH").unwrap_or_default()));
-    // Debian keeps PostgreSQL off PATH, and puts /usr/sbin only on root's PATH.
-    let versions = sorted_entries(Path::new("/usr/lib/postgresql"));
-    dirs.extend(versions.iter().rev().map(|version| version.join("bin")));
+    // Debian puts /usr/sbin only on root's PATH.
     dirs.push("/usr/sbin".into());
     let path = dirs.iter().map(|dir| dir.join(name)).find(|path| path.is_file());
     let path = path.unwrap_or_else(|| panic!("{name} is missing; `testkit run` fetches it"));

@@ -2,7 +2,7 @@
 
 use std::io::Read;
 use std::net::TcpStream;
-use std::path::PathBuf;
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
@@ -22,8 +22,8 @@ pub(crate) fn mariadb() -> Service {
     fetch("mariadb");
     start_with_retries(|| {
         let dir = DataDir::prefer_memory();
-        run(command("mariadb-install-db", &dir).arg("--skip-test-db"));
-        let mut server = command("mariadbd", &dir);
+        run(command(&programs::find("mariadb-install-db"), &dir).arg("--skip-test-db"));
+        let mut server = command(&programs::find("mariadbd"), &dir);
         server.arg("--innodb-log-file-size=16M");
         serve("FENCELOCK_TEST_MARIADB_URL", server, dir)
     })
@@ -34,8 +34,8 @@ pub(crate) fn mysql() -> Service {
     let options = ["--innodb-redo-log-capacity=16M", "--innodb-doublewrite=OFF", "--mysqlx=OFF"];
     start_with_retries(|| {
         let dir = DataDir::prefer_memory();
-        run(command("mysqld", &dir).args(options).arg("--initialize-insecure"));
-        let mut server = command("mysqld", &dir);
+        run(command(&programs::mysqld(), &dir).args(options).arg("--initialize-insecure"));
+        let mut server = command(&programs::mysqld(), &dir);
         server.args(options);
         serve("FENCELOCK_TEST_MYSQL_URL", server, dir)
     })
@@ -43,7 +43,7 @@ pub(crate) fn mysql() -> Service {
 
 /// Returns a command for a program that keeps all its files in `dir`.
 fn command(program: &str, dir: &DataDir) -> Command {
-    let mut command = without_root(&PathBuf::from(programs::find(program)), dir.path());
+    let mut command = without_root(Path::new(program), dir.path());
     let path = dir.path().display();
     // In a shared tmpdir, a starting server would delete the temporary tables of the others.
     command.args(["--no-defaults", &format!("--datadir={path}/data"), &format!("--tmpdir={path}")]);

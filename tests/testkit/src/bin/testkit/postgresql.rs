@@ -104,5 +104,5 @@ fn url(port: &Port) -> String {
 
 /// Returns the path of a program of the same installation as `postgres`.
 fn program(name: &str) -> PathBuf {
-    std::fs::canonicalize(programs::find("postgres")).unwrap().with_file_name(name)
+    std::fs::canonicalize(programs::postgres()).unwrap().with_file_name(name)
 }
