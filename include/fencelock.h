@@ -1,20 +1,21 @@
 /*
- * fencelock: a distributed lock with fencing tokens, in C.
+ * fencelock: a distributed lock with fencing tokens, for C23 and C++23.
  *
  * Generated from bindings/c/src by `make c-header`. Do not edit.
  *
- *     fencelock_client *client = NULL;
- *     fencelock_lock *lock = NULL;
- *     fencelock_lease *lease = NULL;
- *     fencelock_error *err = NULL;
+ *     fencelock_client *client = nullptr;
+ *     fencelock_lock *lock = nullptr;
+ *     fencelock_lease *lease = nullptr;
+ *     fencelock_error *err = nullptr;
  *
  *     if (fencelock_connect("redis://127.0.0.1/", &client, &err) == FENCELOCK_OK &&
- *         fencelock_lock_new(client, "orders/42", NULL, &lock, &err) == FENCELOCK_OK &&
+ *         fencelock_lock_new(client, "orders/42", nullptr, &lock, &err) == FENCELOCK_OK &&
  *         fencelock_acquire(lock, 5000, &lease, &err) == FENCELOCK_OK) {
  *         update(fencelock_lease_token(lease));
- *         fencelock_release(lease, &err);
+ *         if (fencelock_release(lease, &err) == FENCELOCK_OK)
+ *             puts("the lock was held to the end");
  *     }
- *     if (err != NULL)
+ *     if (err != nullptr)
  *         fprintf(stderr, "%s\n", fencelock_error_message(err));
  *     fencelock_error_free(err);
  *     fencelock_lease_free(lease);
@@ -42,6 +43,10 @@
  * sets *err, to NULL after a success, or else to a new error that you must free. A failure also
  * sets the other results to NULL, false or 0. A panic inside the library never reaches your code:
  * it becomes FENCELOCK_INTERNAL.
+ *
+ * Results. Your compiler warns if you ignore a result, because work after a failed acquire would
+ * run without the lock. Only the results of closing a client and of cancelling are optional. To
+ * ignore another one on purpose, cast the call to void.
  *
  * Fork. A forked child can't use the objects of its parent. It holds no locks, and freeing the
  * objects has no effect. Every other call fails with FENCELOCK_FORKED. Connect a new client in the
@@ -288,7 +293,7 @@ extern "C" {
  *
  * @return A constant string such as "1.2.3".
  */
-const char *fencelock_version(void);
+[[nodiscard]] const char *fencelock_version(void);
 
 /**
  * Returns the code of an error.
@@ -296,7 +301,7 @@ const char *fencelock_version(void);
  * @param err Any error, or NULL.
  * @return The code; FENCELOCK_OK for NULL; FENCELOCK_INVALID_ARGUMENT if the error was freed.
  */
-fencelock_code fencelock_error_code(const fencelock_error *err);
+[[nodiscard]] fencelock_code fencelock_error_code(const fencelock_error *err);
 
 /**
  * Returns one line that names the lock, the failure and the fix. It hides the password of your
@@ -305,7 +310,7 @@ fencelock_code fencelock_error_code(const fencelock_error *err);
  * @param err Any error.
  * @return UTF-8, valid until the error is freed; "" for NULL or a freed error.
  */
-const char *fencelock_error_message(const fencelock_error *err);
+[[nodiscard]] const char *fencelock_error_message(const fencelock_error *err);
 
 /**
  * Returns the cause of the error, such as a message of the operating system or of the server.
@@ -313,7 +318,7 @@ const char *fencelock_error_message(const fencelock_error *err);
  * @param err Any error.
  * @return UTF-8, valid until the error is freed; NULL if there is no further cause.
  */
-const char *fencelock_error_cause(const fencelock_error *err);
+[[nodiscard]] const char *fencelock_error_cause(const fencelock_error *err);
 
 /**
  * Returns the holders and the queue of the lock, as they were when a wait timed out.
@@ -322,7 +327,7 @@ const char *fencelock_error_cause(const fencelock_error *err);
  * @return To be freed with fencelock_info_free(); NULL for other errors, or if the backend did not
  * reply in time.
  */
-fencelock_info *fencelock_error_info(const fencelock_error *err);
+[[nodiscard]] fencelock_info *fencelock_error_info(const fencelock_error *err);
 
 /**
  * Returns the number of waiters ahead of this one when its wait timed out.
@@ -330,7 +335,7 @@ fencelock_info *fencelock_error_info(const fencelock_error *err);
  * @param err Any error.
  * @return -1 for other errors, or if the backend did not reply in time.
  */
-int64_t fencelock_error_ahead(const fencelock_error *err);
+[[nodiscard]] int64_t fencelock_error_ahead(const fencelock_error *err);
 
 /**
  * Returns the stable name of a code, the same in every language: "TIMEOUT", "LOST" and so on.
@@ -338,7 +343,7 @@ int64_t fencelock_error_ahead(const fencelock_error *err);
  * @param code Any number.
  * @return A constant string; "OK" for FENCELOCK_OK, "UNKNOWN" for an unknown number.
  */
-const char *fencelock_code_name(fencelock_code code);
+[[nodiscard]] const char *fencelock_code_name(fencelock_code code);
 
 /**
  * Frees an error. NULL and a freed error have no effect.
@@ -352,7 +357,7 @@ void fencelock_error_free(fencelock_error *err);
  *
  * @return To be freed with fencelock_client_options_free(); NULL if 16 million objects are open.
  */
-fencelock_client_options *fencelock_client_options_new(void);
+[[nodiscard]] fencelock_client_options *fencelock_client_options_new(void);
 
 /**
  * Frees options. NULL and freed options have no effect.
@@ -497,7 +502,7 @@ void fencelock_client_options_set_sentinel_auth(fencelock_client_options *option
  *
  * @return To be freed with fencelock_lock_options_free(); NULL if 16 million objects are open.
  */
-fencelock_lock_options *fencelock_lock_options_new(void);
+[[nodiscard]] fencelock_lock_options *fencelock_lock_options_new(void);
 
 /**
  * Frees options. NULL and freed options have no effect.
@@ -601,7 +606,10 @@ void fencelock_lock_options_set_group(fencelock_lock_options *options, const cha
  * @return FENCELOCK_OK; FENCELOCK_INVALID_ARGUMENT, FENCELOCK_UNSUPPORTED, FENCELOCK_AUTH_FAILED;
  * FENCELOCK_UNAVAILABLE within the connect timeout; FENCELOCK_CLOSED when the process is exiting.
  */
-fencelock_code fencelock_connect(const char *url, fencelock_client **client, fencelock_error **err);
+[[nodiscard]]
+fencelock_code fencelock_connect(const char *url,
+                                 fencelock_client **client,
+                                 fencelock_error **err);
 
 /**
  * Connects like fencelock_connect(), with options that take precedence over those in the URL.
@@ -612,6 +620,7 @@ fencelock_code fencelock_connect(const char *url, fencelock_client **client, fen
  * @param[out] err See fencelock_error.
  * @return As fencelock_connect().
  */
+[[nodiscard]]
 fencelock_code fencelock_connect_with(const char *url,
                                       const fencelock_client_options *options,
                                       fencelock_client **client,
@@ -649,7 +658,7 @@ fencelock_code fencelock_client_force_close(fencelock_client *client, fencelock_
  * @return Also true for NULL, for a freed client, and for a client of the parent in a forked
  * child.
  */
-bool fencelock_client_is_closed(const fencelock_client *client);
+[[nodiscard]] bool fencelock_client_is_closed(const fencelock_client *client);
 
 /**
  * Frees a client. Its locks and leases stay usable, and keep its connections until you free them
@@ -670,6 +679,7 @@ void fencelock_client_free(fencelock_client *client);
  * @return FENCELOCK_OK; FENCELOCK_INVALID_ARGUMENT, with the allowed values in the message;
  * FENCELOCK_FORKED.
  */
+[[nodiscard]]
 fencelock_code fencelock_lock_new(fencelock_client *client,
                                   const char *name,
                                   const fencelock_lock_options *options,
@@ -691,6 +701,7 @@ fencelock_code fencelock_lock_new(fencelock_client *client,
  * @param[out] err See fencelock_error.
  * @return As fencelock_lock_new().
  */
+[[nodiscard]]
 fencelock_code fencelock_lock_all_new(fencelock_client *client,
                                       const char *const *names,
                                       size_t names_len,
@@ -703,7 +714,7 @@ fencelock_code fencelock_lock_all_new(fencelock_client *client,
  *
  * @return UTF-8, valid until the lock is freed; NULL for an invalid lock.
  */
-const char *fencelock_lock_name(const fencelock_lock *lock);
+[[nodiscard]] const char *fencelock_lock_name(const fencelock_lock *lock);
 
 /**
  * Frees a lock object. This releases nothing: leases stay held, and waits continue. NULL and a
@@ -729,6 +740,7 @@ void fencelock_lock_free(fencelock_lock *lock);
  * FENCELOCK_AUTH_FAILED, FENCELOCK_CONFLICT or FENCELOCK_UNSUPPORTED if the backend rejects the
  * request. FENCELOCK_CLOSED, FENCELOCK_FORKED, FENCELOCK_INVALID_ARGUMENT.
  */
+[[nodiscard]]
 fencelock_code fencelock_acquire(fencelock_lock *lock,
                                  int64_t timeout_ms,
                                  fencelock_lease **lease,
@@ -745,6 +757,7 @@ fencelock_code fencelock_acquire(fencelock_lock *lock,
  * failure so that a caller that only checks for FENCELOCK_OK never works without the lock. All
  * other codes as in fencelock_acquire().
  */
+[[nodiscard]]
 fencelock_code fencelock_try_acquire(fencelock_lock *lock,
                                      fencelock_lease **lease,
                                      fencelock_error **err);
@@ -763,6 +776,7 @@ fencelock_code fencelock_try_acquire(fencelock_lock *lock,
  * @return FENCELOCK_OK if the wait has started. FENCELOCK_INVALID_ARGUMENT, FENCELOCK_FORKED;
  * FENCELOCK_CLOSED when the process is exiting.
  */
+[[nodiscard]]
 fencelock_code fencelock_acquire_async(fencelock_lock *lock,
                                        int64_t timeout_ms,
                                        fencelock_acquire_callback callback,
@@ -794,35 +808,35 @@ void fencelock_op_free(fencelock_op *op);
  *
  * @return 0 for an invalid lease; a token is never 0.
  */
-uint64_t fencelock_lease_token(const fencelock_lease *lease);
+[[nodiscard]] uint64_t fencelock_lease_token(const fencelock_lease *lease);
 
 /**
  * Returns the fencing token of one name, for a lock over several names.
  *
  * @return 0 if the lease does not have this name.
  */
-uint64_t fencelock_lease_token_of(const fencelock_lease *lease, const char *name);
+[[nodiscard]] uint64_t fencelock_lease_token_of(const fencelock_lease *lease, const char *name);
 
 /**
  * Returns the name of the lock.
  *
  * @return UTF-8, valid until the lease is freed; NULL for an invalid lease.
  */
-const char *fencelock_lease_name(const fencelock_lease *lease);
+[[nodiscard]] const char *fencelock_lease_name(const fencelock_lease *lease);
 
 /**
  * Returns the owner id, as fencelock_inspect() shows it.
  *
  * @return 32 hexadecimal digits, valid until the lease is freed; NULL for an invalid lease.
  */
-const char *fencelock_lease_owner(const fencelock_lease *lease);
+[[nodiscard]] const char *fencelock_lease_owner(const fencelock_lease *lease);
 
 /**
  * Returns how long the lock is guaranteed to stay yours, even if renewals fail. No I/O.
  *
  * @return Milliseconds, rounded down; 0 when you don't hold the lock.
  */
-int64_t fencelock_lease_remaining_ms(const fencelock_lease *lease);
+[[nodiscard]] int64_t fencelock_lease_remaining_ms(const fencelock_lease *lease);
 
 /**
  * Returns true if you hold the lock now. The result comes from the clock, without I/O, and is
@@ -831,7 +845,7 @@ int64_t fencelock_lease_remaining_ms(const fencelock_lease *lease);
  * @return false also after a release, for an invalid lease, and for a lease of the parent in a
  * forked child.
  */
-bool fencelock_lease_is_held(const fencelock_lease *lease);
+[[nodiscard]] bool fencelock_lease_is_held(const fencelock_lease *lease);
 
 /**
  * Returns true if the lease was lost. No I/O.
@@ -839,7 +853,7 @@ bool fencelock_lease_is_held(const fencelock_lease *lease);
  * @return false after a release, for an invalid lease, and for a lease of the parent in a forked
  * child.
  */
-bool fencelock_lease_is_lost(const fencelock_lease *lease);
+[[nodiscard]] bool fencelock_lease_is_lost(const fencelock_lease *lease);
 
 /**
  * Fails if you don't hold the lock now. Call this function between two steps of the work. No I/O.
@@ -850,7 +864,9 @@ bool fencelock_lease_is_lost(const fencelock_lease *lease);
  * @return FENCELOCK_OK; FENCELOCK_LOST when the lease was lost or released; FENCELOCK_FORKED;
  * FENCELOCK_INVALID_ARGUMENT.
  */
-fencelock_code fencelock_lease_check(const fencelock_lease *lease, fencelock_error **err);
+[[nodiscard]]
+fencelock_code fencelock_lease_check(const fencelock_lease *lease,
+                                     fencelock_error **err);
 
 /**
  * Extends the lease to a full ttl from now, but never beyond max_hold. Unlike
@@ -862,7 +878,7 @@ fencelock_code fencelock_lease_check(const fencelock_lease *lease, fencelock_err
  * after an outage of 30 s, and the lease continues until its deadline;
  * FENCELOCK_CLOSED, FENCELOCK_FORKED, FENCELOCK_INVALID_ARGUMENT.
  */
-fencelock_code fencelock_lease_renew(fencelock_lease *lease, fencelock_error **err);
+[[nodiscard]] fencelock_code fencelock_lease_renew(fencelock_lease *lease, fencelock_error **err);
 
 /**
  * Waits until the lease is lost or released, or until the timeout. A loss ends the wait by the
@@ -876,6 +892,7 @@ fencelock_code fencelock_lease_renew(fencelock_lease *lease, fencelock_error **e
  * @return FENCELOCK_OK, lost or not; FENCELOCK_CLOSED when the process is exiting;
  * FENCELOCK_FORKED, FENCELOCK_INVALID_ARGUMENT.
  */
+[[nodiscard]]
 fencelock_code fencelock_lease_wait_lost(const fencelock_lease *lease,
                                          int64_t timeout_ms,
                                          bool *lost,
@@ -892,7 +909,7 @@ fencelock_code fencelock_lease_wait_lost(const fencelock_lease *lease,
  * exiting, and when no descriptors are left. Always -1 on Windows; use
  * fencelock_lease_wait_lost() there.
  */
-int32_t fencelock_lease_lost_fd(const fencelock_lease *lease);
+[[nodiscard]] int32_t fencelock_lease_lost_fd(const fencelock_lease *lease);
 
 /**
  * Releases the lock and hands it to the next waiter. fencelock_lease_is_held() returns false as
@@ -906,7 +923,7 @@ int32_t fencelock_lease_lost_fd(const fencelock_lease *lease);
  * when an outage outlasts the lease, or lasts for 30 s; the release then continues in the
  * background until the deadline. FENCELOCK_FORKED, FENCELOCK_INVALID_ARGUMENT.
  */
-fencelock_code fencelock_release(fencelock_lease *lease, fencelock_error **err);
+[[nodiscard]] fencelock_code fencelock_release(fencelock_lease *lease, fencelock_error **err);
 
 /**
  * Stops the renewals, and returns a string for fencelock_resume() in any process. The lock stays
@@ -920,6 +937,7 @@ fencelock_code fencelock_release(fencelock_lease *lease, fencelock_error **err);
  * @return FENCELOCK_OK; FENCELOCK_UNSUPPORTED unless this is an exclusive lease of one name, on
  * Redis (no quorum), MongoDB or memory. All other codes as in fencelock_lease_renew().
  */
+[[nodiscard]]
 fencelock_code fencelock_lease_detach(fencelock_lease *lease,
                                       const char **detached,
                                       fencelock_error **err);
@@ -936,6 +954,7 @@ fencelock_code fencelock_lease_detach(fencelock_lease *lease,
  * has ended. FENCELOCK_INVALID_ARGUMENT when the string is damaged, or comes from another kind of
  * backend, prefix or collection. All other codes as in fencelock_acquire().
  */
+[[nodiscard]]
 fencelock_code fencelock_resume(fencelock_client *client,
                                 const char *detached,
                                 fencelock_lease **lease,
@@ -958,6 +977,7 @@ void fencelock_lease_free(fencelock_lease *lease);
  * @return FENCELOCK_OK; FENCELOCK_UNAVAILABLE, FENCELOCK_AUTH_FAILED, FENCELOCK_CONFLICT,
  * FENCELOCK_UNSUPPORTED, FENCELOCK_CLOSED, FENCELOCK_FORKED, FENCELOCK_INVALID_ARGUMENT.
  */
+[[nodiscard]]
 fencelock_code fencelock_inspect(fencelock_client *client,
                                  const char *name,
                                  fencelock_info **info,
@@ -972,6 +992,7 @@ fencelock_code fencelock_inspect(fencelock_client *client,
  * @param[out] err See fencelock_error.
  * @return As fencelock_inspect().
  */
+[[nodiscard]]
 fencelock_code fencelock_list(fencelock_client *client,
                               fencelock_info_list **list,
                               fencelock_error **err);
@@ -988,6 +1009,7 @@ fencelock_code fencelock_list(fencelock_client *client,
  * @param[out] err See fencelock_error.
  * @return As fencelock_inspect().
  */
+[[nodiscard]]
 fencelock_code fencelock_force_release(fencelock_client *client,
                                        const char *name,
                                        bool *ended,
@@ -1006,6 +1028,7 @@ fencelock_code fencelock_force_release(fencelock_client *client,
  * @param[out] err See fencelock_error.
  * @return As fencelock_inspect().
  */
+[[nodiscard]]
 fencelock_code fencelock_force_release_lease(fencelock_client *client,
                                              const char *name,
                                              uint64_t token,
@@ -1015,7 +1038,7 @@ fencelock_code fencelock_force_release_lease(fencelock_client *client,
 /**
  * Returns the number of locks in a list.
  */
-size_t fencelock_info_list_len(const fencelock_info_list *list);
+[[nodiscard]] size_t fencelock_info_list_len(const fencelock_info_list *list);
 
 /**
  * Returns one lock of a list, as a separate object that outlives the list.
@@ -1024,7 +1047,9 @@ size_t fencelock_info_list_len(const fencelock_info_list *list);
  * @param index The zero-based index.
  * @return To be freed with fencelock_info_free(); NULL if the index is too high.
  */
-fencelock_info *fencelock_info_list_get(const fencelock_info_list *list, size_t index);
+[[nodiscard]]
+fencelock_info *fencelock_info_list_get(const fencelock_info_list *list,
+                                        size_t index);
 
 /**
  * Frees a list. NULL and a freed list have no effect.
@@ -1036,34 +1061,34 @@ void fencelock_info_list_free(fencelock_info_list *list);
  *
  * @return UTF-8, valid until the info is freed; NULL for an invalid info.
  */
-const char *fencelock_info_name(const fencelock_info *info);
+[[nodiscard]] const char *fencelock_info_name(const fencelock_info *info);
 
 /**
  * Returns the state of the lock. If there are several leases, this function and the next ones
  * describe the first lease.
  */
-fencelock_state fencelock_info_state(const fencelock_info *info);
+[[nodiscard]] fencelock_state fencelock_info_state(const fencelock_info *info);
 
 /**
  * Returns the owner id of the holder, 32 hexadecimal digits; for a foreign holder, its value.
  *
  * @return UTF-8, valid until the info is freed; NULL if the lock is free.
  */
-const char *fencelock_info_owner(const fencelock_info *info);
+[[nodiscard]] const char *fencelock_info_owner(const fencelock_info *info);
 
 /**
  * Returns the fencing token of the lease.
  *
  * @return 0 if there is none, as for a foreign holder.
  */
-uint64_t fencelock_info_token(const fencelock_info *info);
+[[nodiscard]] uint64_t fencelock_info_token(const fencelock_info *info);
 
 /**
  * Returns how long the lock has been held.
  *
  * @return Milliseconds; -1 if the lock is free or the backend does not know (ZooKeeper).
  */
-int64_t fencelock_info_held_ms(const fencelock_info *info);
+[[nodiscard]] int64_t fencelock_info_held_ms(const fencelock_info *info);
 
 /**
  * Returns the time that the holder has left.
@@ -1071,19 +1096,19 @@ int64_t fencelock_info_held_ms(const fencelock_info *info);
  * @return Milliseconds; -1 if it has no limit, the lock is free, or the backend does not know
  * (ZooKeeper).
  */
-int64_t fencelock_info_ttl_left_ms(const fencelock_info *info);
+[[nodiscard]] int64_t fencelock_info_ttl_left_ms(const fencelock_info *info);
 
 /**
  * Returns the metadata of the holder.
  *
  * @return UTF-8, valid until the info is freed; NULL if there is none.
  */
-const char *fencelock_info_metadata(const fencelock_info *info);
+[[nodiscard]] const char *fencelock_info_metadata(const fencelock_info *info);
 
 /**
  * Returns the number of leases of the name.
  */
-size_t fencelock_info_holders_len(const fencelock_info *info);
+[[nodiscard]] size_t fencelock_info_holders_len(const fencelock_info *info);
 
 /**
  * Returns the state of one lease.
@@ -1092,28 +1117,28 @@ size_t fencelock_info_holders_len(const fencelock_info *info);
  * @param index Zero-based, oldest first. The next functions use the same index.
  * @return FENCELOCK_STATE_FREE if there is no such lease.
  */
-fencelock_state fencelock_info_holder_state(const fencelock_info *info, size_t index);
+[[nodiscard]] fencelock_state fencelock_info_holder_state(const fencelock_info *info, size_t index);
 
 /**
  * Returns the owner id of one lease, 32 hexadecimal digits; for a foreign holder, its value.
  *
  * @return UTF-8, valid until the info is freed; NULL if there is no such lease.
  */
-const char *fencelock_info_holder_owner(const fencelock_info *info, size_t index);
+[[nodiscard]] const char *fencelock_info_holder_owner(const fencelock_info *info, size_t index);
 
 /**
  * Returns the fencing token of one lease.
  *
  * @return 0 if there is none, as for a foreign holder.
  */
-uint64_t fencelock_info_holder_token(const fencelock_info *info, size_t index);
+[[nodiscard]] uint64_t fencelock_info_holder_token(const fencelock_info *info, size_t index);
 
 /**
  * Returns the time since one lease was granted.
  *
  * @return Milliseconds; -1 if there is no such lease or the backend does not know (ZooKeeper).
  */
-int64_t fencelock_info_holder_held_ms(const fencelock_info *info, size_t index);
+[[nodiscard]] int64_t fencelock_info_holder_held_ms(const fencelock_info *info, size_t index);
 
 /**
  * Returns the time that one lease has left.
@@ -1121,33 +1146,33 @@ int64_t fencelock_info_holder_held_ms(const fencelock_info *info, size_t index);
  * @return Milliseconds; -1 if it has no limit, there is no such lease, or the backend does not
  * know (ZooKeeper).
  */
-int64_t fencelock_info_holder_ttl_left_ms(const fencelock_info *info, size_t index);
+[[nodiscard]] int64_t fencelock_info_holder_ttl_left_ms(const fencelock_info *info, size_t index);
 
 /**
  * Returns the limit of one lease: the number of leases that may exist at the same time.
  *
  * @return 0 if the lease is shared, or there is no such lease.
  */
-uint32_t fencelock_info_holder_limit(const fencelock_info *info, size_t index);
+[[nodiscard]] uint32_t fencelock_info_holder_limit(const fencelock_info *info, size_t index);
 
 /**
  * Returns the metadata of one lease.
  *
  * @return UTF-8, valid until the info is freed; NULL if there is none or no such lease.
  */
-const char *fencelock_info_holder_metadata(const fencelock_info *info, size_t index);
+[[nodiscard]] const char *fencelock_info_holder_metadata(const fencelock_info *info, size_t index);
 
 /**
  * Returns the trace context in which one lease was acquired, as a traceparent header.
  *
  * @return UTF-8, valid until the info is freed; NULL if there is none or no such lease.
  */
-const char *fencelock_info_holder_trace(const fencelock_info *info, size_t index);
+[[nodiscard]] const char *fencelock_info_holder_trace(const fencelock_info *info, size_t index);
 
 /**
  * Returns the number of the server's waiters and of this client's local waiters.
  */
-size_t fencelock_info_queue_len(const fencelock_info *info);
+[[nodiscard]] size_t fencelock_info_queue_len(const fencelock_info *info);
 
 /**
  * Returns the owner id of a waiter, 32 hexadecimal digits.
@@ -1156,7 +1181,7 @@ size_t fencelock_info_queue_len(const fencelock_info *info);
  * @param index The zero-based position in the queue.
  * @return Valid until the info is freed; NULL if there is no such waiter.
  */
-const char *fencelock_info_waiter_owner(const fencelock_info *info, size_t index);
+[[nodiscard]] const char *fencelock_info_waiter_owner(const fencelock_info *info, size_t index);
 
 /**
  * Returns how long a waiter has been waiting.
@@ -1165,7 +1190,7 @@ const char *fencelock_info_waiter_owner(const fencelock_info *info, size_t index
  * @param index The zero-based position in the queue.
  * @return Milliseconds; -1 if there is no such waiter.
  */
-int64_t fencelock_info_waiter_waiting_ms(const fencelock_info *info, size_t index);
+[[nodiscard]] int64_t fencelock_info_waiter_waiting_ms(const fencelock_info *info, size_t index);
 
 /**
  * Returns the metadata of a waiter.
@@ -1174,14 +1199,14 @@ int64_t fencelock_info_waiter_waiting_ms(const fencelock_info *info, size_t inde
  * @param index The zero-based position in the queue.
  * @return UTF-8, valid until the info is freed; NULL if there is none or no such waiter.
  */
-const char *fencelock_info_waiter_metadata(const fencelock_info *info, size_t index);
+[[nodiscard]] const char *fencelock_info_waiter_metadata(const fencelock_info *info, size_t index);
 
 /**
  * Returns the trace context of a waiter, as a traceparent header.
  *
  * @return UTF-8, valid until the info is freed; NULL if there is none or no such waiter.
  */
-const char *fencelock_info_waiter_trace(const fencelock_info *info, size_t index);
+[[nodiscard]] const char *fencelock_info_waiter_trace(const fencelock_info *info, size_t index);
 
 /**
  * Frees an info. NULL and a freed info have no effect.
@@ -1201,6 +1226,7 @@ void fencelock_info_free(fencelock_info *info);
  * @param[out] err See fencelock_error.
  * @return FENCELOCK_OK, FENCELOCK_INVALID_ARGUMENT, FENCELOCK_FORKED.
  */
+[[nodiscard]]
 fencelock_code fencelock_stats(fencelock_client *client,
                                fencelock_json **json,
                                fencelock_error **err);
@@ -1217,6 +1243,7 @@ fencelock_code fencelock_stats(fencelock_client *client,
  * @param[out] err See fencelock_error.
  * @return As fencelock_inspect().
  */
+[[nodiscard]]
 fencelock_code fencelock_guarantees(fencelock_client *client,
                                     fencelock_json **json,
                                     fencelock_error **err);
@@ -1226,7 +1253,7 @@ fencelock_code fencelock_guarantees(fencelock_client *client,
  *
  * @return UTF-8, valid until the JSON is freed; "" for NULL or a freed JSON.
  */
-const char *fencelock_json_text(const fencelock_json *json);
+[[nodiscard]] const char *fencelock_json_text(const fencelock_json *json);
 
 /**
  * Frees a JSON string. NULL and a freed string have no effect.

@@ -4,30 +4,30 @@
 #include <fencelock.h>
 #include <stdio.h>
 
-/* Returns 0 once the count is complete. Without a lock, two programs would lose updates. */
-static int increment(void) {
+/* Returns false once the count is complete. Without a lock, two programs would lose updates. */
+static bool increment() {
     int count = 0;
     FILE *file = fopen("counter.txt", "r");
-    if (file != NULL && (fscanf(file, "%d", &count) != 1 || fclose(file) != 0))
+    if (file != nullptr && (fscanf(file, "%d", &count) != 1 || fclose(file) != 0))
         errx(1, "can't read counter.txt");
     if (count >= 1000)
-        return 0;
+        return false;
     file = fopen("counter.txt", "w");
-    if (file == NULL || fprintf(file, "%d", count + 1) < 0 || fclose(file) != 0)
+    if (file == nullptr || fprintf(file, "%d", count + 1) < 0 || fclose(file) != 0)
         errx(1, "can't write counter.txt");
-    return 1;
+    return true;
 }
 
-int main(void) {
+int main() {
     fencelock_client *client;
     fencelock_lock *lock;
     fencelock_lease *lease;
     fencelock_error *error;
-    if (fencelock_connect(NULL, &client, &error) ||
-        fencelock_lock_new(client, "counter", NULL, &lock, &error))
+    if (fencelock_connect(nullptr, &client, &error) ||
+        fencelock_lock_new(client, "counter", nullptr, &lock, &error))
         errx(1, "%s", fencelock_error_message(error));
     int share = 0;
-    for (int added = 1; added; share += added) {
+    for (bool added = true; added; share += added) {
         if (fencelock_acquire(lock, 60000, &lease, &error)) /* milliseconds */
             errx(1, "%s", fencelock_error_message(error));
         added = increment();

@@ -1,12 +1,12 @@
 /* Eight workers sell out a product. FENCELOCK_URL says where the lock is kept. */
 #include <fencelock.h>
 #include <pthread.h>
-#include <stdbool.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <unistd.h>
 
-enum { STOCK = 100, WORKERS = 8 };
+constexpr int STOCK = 100;
+constexpr int WORKERS = 8;
 
 /* Stands for your database. Each statement is atomic, but a read and a later write are not. */
 static struct {
@@ -35,7 +35,7 @@ static void write_order(uint64_t token, int stock) {
     pthread_mutex_unlock(&database.mutex);
 }
 
-static _Noreturn void fail(const fencelock_error *err) {
+[[noreturn]] static void fail(const fencelock_error *err) {
     fprintf(stderr, "flash_sale: %s\n", fencelock_error_message(err));
     exit(EXIT_FAILURE);
 }
@@ -61,23 +61,23 @@ static bool sell_one_unit(fencelock_lock *lock) {
 static void *sell_until_sold_out(void *lock) {
     while (sell_one_unit(lock))
         continue;
-    return NULL;
+    return nullptr;
 }
 
-int main(void) {
+int main() {
     fencelock_client *client;
     fencelock_lock *lock;
     fencelock_error *err;
-    if (fencelock_connect(NULL, &client, &err) != FENCELOCK_OK ||
-        fencelock_lock_new(client, "product/123", NULL, &lock, &err) != FENCELOCK_OK)
+    if (fencelock_connect(nullptr, &client, &err) != FENCELOCK_OK ||
+        fencelock_lock_new(client, "product/123", nullptr, &lock, &err) != FENCELOCK_OK)
         fail(err);
 
     pthread_t workers[WORKERS];
     for (int i = 0; i < WORKERS; i++)
-        if (pthread_create(&workers[i], NULL, sell_until_sold_out, lock) != 0)
+        if (pthread_create(&workers[i], nullptr, sell_until_sold_out, lock) != 0)
             return EXIT_FAILURE;
     for (int i = 0; i < WORKERS; i++)
-        pthread_join(workers[i], NULL);
+        pthread_join(workers[i], nullptr);
     fencelock_lock_free(lock);
     fencelock_client_free(client);
 

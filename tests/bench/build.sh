@@ -34,7 +34,7 @@ if wants java || wants locked || wants kotlin; then
 fi
 if wants c; then
 	package c
-	cc -std=c11 -D_GNU_SOURCE -O2 -Wall -Wextra -Wpedantic -Werror -Iinclude tests/bench/driver.c \
+	cc -std=c23 -D_GNU_SOURCE -O2 -Wall -Wextra -Wpedantic -Werror -Iinclude tests/bench/driver.c \
 		-L"$out/lib" -Wl,-rpath,"$out/lib" -lfencelock -o "$out/c-driver"
 fi
 if wants cli; then package cli; fi

@@ -31,7 +31,7 @@ ulimit -n "$(ulimit -Hn)"
 
 build() { [[ ${BUILT:-} ]] || "$@"; }
 mkdir -p $out
-cc -std=c11 -D_GNU_SOURCE -O2 -Wall -Wextra -Wpedantic -Werror tests/bench/link.c -o $out/link
+cc -std=c23 -D_GNU_SOURCE -O2 -Wall -Wextra -Wpedantic -Werror tests/bench/link.c -o $out/link
 # A first start may print its downloads, which don't belong in a table.
 tests/scripts/tools.sh python redis mongodb zookeeper postgresql
 

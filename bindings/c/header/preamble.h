@@ -1,20 +1,21 @@
 /*
- * fencelock: a distributed lock with fencing tokens, in C.
+ * fencelock: a distributed lock with fencing tokens, for C23 and C++23.
  *
  * Generated from bindings/c/src by `make c-header`. Do not edit.
  *
- *     fencelock_client *client = NULL;
- *     fencelock_lock *lock = NULL;
- *     fencelock_lease *lease = NULL;
- *     fencelock_error *err = NULL;
+ *     fencelock_client *client = nullptr;
+ *     fencelock_lock *lock = nullptr;
+ *     fencelock_lease *lease = nullptr;
+ *     fencelock_error *err = nullptr;
  *
  *     if (fencelock_connect("redis://127.0.0.1/", &client, &err) == FENCELOCK_OK &&
- *         fencelock_lock_new(client, "orders/42", NULL, &lock, &err) == FENCELOCK_OK &&
+ *         fencelock_lock_new(client, "orders/42", nullptr, &lock, &err) == FENCELOCK_OK &&
  *         fencelock_acquire(lock, 5000, &lease, &err) == FENCELOCK_OK) {
  *         update(fencelock_lease_token(lease));
- *         fencelock_release(lease, &err);
+ *         if (fencelock_release(lease, &err) == FENCELOCK_OK)
+ *             puts("the lock was held to the end");
  *     }
- *     if (err != NULL)
+ *     if (err != nullptr)
  *         fprintf(stderr, "%s\n", fencelock_error_message(err));
  *     fencelock_error_free(err);
  *     fencelock_lease_free(lease);
@@ -42,6 +43,10 @@
  * sets *err, to NULL after a success, or else to a new error that you must free. A failure also
  * sets the other results to NULL, false or 0. A panic inside the library never reaches your code:
  * it becomes FENCELOCK_INTERNAL.
+ *
+ * Results. Your compiler warns if you ignore a result, because work after a failed acquire would
+ * run without the lock. Only the results of closing a client and of cancelling are optional. To
+ * ignore another one on purpose, cast the call to void.
  *
  * Fork. A forked child can't use the objects of its parent. It holds no locks, and freeing the
  * objects has no effect. Every other call fails with FENCELOCK_FORKED. Connect a new client in the

@@ -32,6 +32,7 @@ impl Opaque for fencelock_client {
 /// @param[out] err See fencelock_error.
 /// @return FENCELOCK_OK; FENCELOCK_INVALID_ARGUMENT, FENCELOCK_UNSUPPORTED, FENCELOCK_AUTH_FAILED;
 /// FENCELOCK_UNAVAILABLE within the connect timeout; FENCELOCK_CLOSED when the process is exiting.
+#[must_use]
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fencelock_connect(
     url: *const c_char,
@@ -49,6 +50,7 @@ pub unsafe extern "C" fn fencelock_connect(
 /// @param[out] client As in fencelock_connect().
 /// @param[out] err See fencelock_error.
 /// @return As fencelock_connect().
+#[must_use]
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fencelock_connect_with(
     url: *const c_char,
@@ -111,6 +113,7 @@ pub unsafe extern "C" fn fencelock_client_force_close(
 ///
 /// @return Also true for NULL, for a freed client, and for a client of the parent in a forked
 /// child.
+#[must_use]
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_client_is_closed(client: *const fencelock_client) -> bool {
     value_or(true, || Ok(pointer::get(client)?.is_closed()))

@@ -113,6 +113,7 @@ pub(crate) fn new_object(error: Error) -> *mut fencelock_error {
 ///
 /// @param err Any error, or NULL.
 /// @return The code; FENCELOCK_OK for NULL; FENCELOCK_INVALID_ARGUMENT if the error was freed.
+#[must_use]
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_error_code(err: *const fencelock_error) -> fencelock_code {
     if err.is_null() {
@@ -126,6 +127,7 @@ pub extern "C" fn fencelock_error_code(err: *const fencelock_error) -> fencelock
 ///
 /// @param err Any error.
 /// @return UTF-8, valid until the error is freed; "" for NULL or a freed error.
+#[must_use]
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_error_message(err: *const fencelock_error) -> *const c_char {
     value_or(c"".as_ptr(), || Ok(pointer::get(err)?.message.as_ptr()))
@@ -135,6 +137,7 @@ pub extern "C" fn fencelock_error_message(err: *const fencelock_error) -> *const
 ///
 /// @param err Any error.
 /// @return UTF-8, valid until the error is freed; NULL if there is no further cause.
+#[must_use]
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_error_cause(err: *const fencelock_error) -> *const c_char {
     value_or(ptr::null(), || Ok(text::as_ptr_or_null(pointer::get(err)?.cause.as_ref())))
@@ -145,6 +148,7 @@ pub extern "C" fn fencelock_error_cause(err: *const fencelock_error) -> *const c
 /// @param err Any error.
 /// @return To be freed with fencelock_info_free(); NULL for other errors, or if the backend did not
 /// reply in time.
+#[must_use]
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_error_info(err: *const fencelock_error) -> *mut fencelock_info {
     value_or(ptr::null_mut(), || match &pointer::get(err)?.info {
@@ -157,6 +161,7 @@ pub extern "C" fn fencelock_error_info(err: *const fencelock_error) -> *mut fenc
 ///
 /// @param err Any error.
 /// @return -1 for other errors, or if the backend did not reply in time.
+#[must_use]
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_error_ahead(err: *const fencelock_error) -> i64 {
     value_or(-1, || Ok(pointer::get(err)?.ahead))
@@ -166,6 +171,7 @@ pub extern "C" fn fencelock_error_ahead(err: *const fencelock_error) -> i64 {
 ///
 /// @param code Any number.
 /// @return A constant string; "OK" for FENCELOCK_OK, "UNKNOWN" for an unknown number.
+#[must_use]
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_code_name(code: fencelock_code) -> *const c_char {
     name(code).as_ptr()

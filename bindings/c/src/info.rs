@@ -95,6 +95,7 @@ impl Snapshot {
 /// @param[out] err See fencelock_error.
 /// @return FENCELOCK_OK; FENCELOCK_UNAVAILABLE, FENCELOCK_AUTH_FAILED, FENCELOCK_CONFLICT,
 /// FENCELOCK_UNSUPPORTED, FENCELOCK_CLOSED, FENCELOCK_FORKED, FENCELOCK_INVALID_ARGUMENT.
+#[must_use]
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fencelock_inspect(
     client: *mut fencelock_client,
@@ -119,6 +120,7 @@ pub unsafe extern "C" fn fencelock_inspect(
 /// @param[out] list To be freed with fencelock_info_list_free(); NULL on failure.
 /// @param[out] err See fencelock_error.
 /// @return As fencelock_inspect().
+#[must_use]
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fencelock_list(
     client: *mut fencelock_client,
@@ -145,6 +147,7 @@ pub unsafe extern "C" fn fencelock_list(
 /// @param[out] ended True if the lock was held. You may pass NULL.
 /// @param[out] err See fencelock_error.
 /// @return As fencelock_inspect().
+#[must_use]
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fencelock_force_release(
     client: *mut fencelock_client,
@@ -173,6 +176,7 @@ pub unsafe extern "C" fn fencelock_force_release(
 /// @param[out] ended False if the lease had already ended. You may pass NULL.
 /// @param[out] err See fencelock_error.
 /// @return As fencelock_inspect().
+#[must_use]
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fencelock_force_release_lease(
     client: *mut fencelock_client,
@@ -192,6 +196,7 @@ pub unsafe extern "C" fn fencelock_force_release_lease(
 }
 
 /// Returns the number of locks in a list.
+#[must_use]
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_list_len(list: *const fencelock_info_list) -> usize {
     value_or(0, || Ok(pointer::get(list)?.0.len()))
@@ -202,6 +207,7 @@ pub extern "C" fn fencelock_info_list_len(list: *const fencelock_info_list) -> u
 /// @param list The list.
 /// @param index The zero-based index.
 /// @return To be freed with fencelock_info_free(); NULL if the index is too high.
+#[must_use]
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_list_get(
     list: *const fencelock_info_list,
@@ -223,6 +229,7 @@ pub extern "C" fn fencelock_info_list_free(list: *mut fencelock_info_list) {
 /// Returns the name of the lock.
 ///
 /// @return UTF-8, valid until the info is freed; NULL for an invalid info.
+#[must_use]
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_name(info: *const fencelock_info) -> *const c_char {
     string_field(info, |lock| Some(&lock.name))
@@ -230,6 +237,7 @@ pub extern "C" fn fencelock_info_name(info: *const fencelock_info) -> *const c_c
 
 /// Returns the state of the lock. If there are several leases, this function and the next ones
 /// describe the first lease.
+#[must_use]
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_state(info: *const fencelock_info) -> fencelock_state {
     field(info, |lock| Some(lock.state)).map_or(FENCELOCK_STATE_FREE, state)
@@ -247,6 +255,7 @@ fn state(state: LockState) -> fencelock_state {
 /// Returns the owner id of the holder, 32 hexadecimal digits; for a foreign holder, its value.
 ///
 /// @return UTF-8, valid until the info is freed; NULL if the lock is free.
+#[must_use]
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_owner(info: *const fencelock_info) -> *const c_char {
     string_field(info, |lock| lock.owner.as_deref())
@@ -255,6 +264,7 @@ pub extern "C" fn fencelock_info_owner(info: *const fencelock_info) -> *const c_
 /// Returns the fencing token of the lease.
 ///
 /// @return 0 if there is none, as for a foreign holder.
+#[must_use]
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_token(info: *const fencelock_info) -> u64 {
     field(info, |lock| lock.token).unwrap_or(0)
@@ -263,6 +273,7 @@ pub extern "C" fn fencelock_info_token(info: *const fencelock_info) -> u64 {
 /// Returns how long the lock has been held.
 ///
 /// @return Milliseconds; -1 if the lock is free or the backend does not know (ZooKeeper).
+#[must_use]
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_held_ms(info: *const fencelock_info) -> i64 {
     field(info, |lock| lock.held_ms).unwrap_or(-1)
@@ -272,6 +283,7 @@ pub extern "C" fn fencelock_info_held_ms(info: *const fencelock_info) -> i64 {
 ///
 /// @return Milliseconds; -1 if it has no limit, the lock is free, or the backend does not know
 /// (ZooKeeper).
+#[must_use]
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_ttl_left_ms(info: *const fencelock_info) -> i64 {
     field(info, |lock| lock.ttl_left_ms).unwrap_or(-1)
@@ -280,12 +292,14 @@ pub extern "C" fn fencelock_info_ttl_left_ms(info: *const fencelock_info) -> i64
 /// Returns the metadata of the holder.
 ///
 /// @return UTF-8, valid until the info is freed; NULL if there is none.
+#[must_use]
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_metadata(info: *const fencelock_info) -> *const c_char {
     string_field(info, |lock| lock.metadata.as_deref())
 }
 
 /// Returns the number of leases of the name.
+#[must_use]
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_holders_len(info: *const fencelock_info) -> usize {
     field(info, |lock| Some(lock.holders.len())).unwrap_or(0)
@@ -296,6 +310,7 @@ pub extern "C" fn fencelock_info_holders_len(info: *const fencelock_info) -> usi
 /// @param info The info.
 /// @param index Zero-based, oldest first. The next functions use the same index.
 /// @return FENCELOCK_STATE_FREE if there is no such lease.
+#[must_use]
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_holder_state(
     info: *const fencelock_info,
@@ -307,6 +322,7 @@ pub extern "C" fn fencelock_info_holder_state(
 /// Returns the owner id of one lease, 32 hexadecimal digits; for a foreign holder, its value.
 ///
 /// @return UTF-8, valid until the info is freed; NULL if there is no such lease.
+#[must_use]
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_holder_owner(
     info: *const fencelock_info,
@@ -318,6 +334,7 @@ pub extern "C" fn fencelock_info_holder_owner(
 /// Returns the fencing token of one lease.
 ///
 /// @return 0 if there is none, as for a foreign holder.
+#[must_use]
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_holder_token(info: *const fencelock_info, index: usize) -> u64 {
     field(info, |lock| lock.holders.get(index)?.token).unwrap_or(0)
@@ -326,6 +343,7 @@ pub extern "C" fn fencelock_info_holder_token(info: *const fencelock_info, index
 /// Returns the time since one lease was granted.
 ///
 /// @return Milliseconds; -1 if there is no such lease or the backend does not know (ZooKeeper).
+#[must_use]
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_holder_held_ms(info: *const fencelock_info, index: usize) -> i64 {
     field(info, |lock| lock.holders.get(index)?.held_ms).unwrap_or(-1)
@@ -335,6 +353,7 @@ pub extern "C" fn fencelock_info_holder_held_ms(info: *const fencelock_info, ind
 ///
 /// @return Milliseconds; -1 if it has no limit, there is no such lease, or the backend does not
 /// know (ZooKeeper).
+#[must_use]
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_holder_ttl_left_ms(
     info: *const fencelock_info,
@@ -346,6 +365,7 @@ pub extern "C" fn fencelock_info_holder_ttl_left_ms(
 /// Returns the limit of one lease: the number of leases that may exist at the same time.
 ///
 /// @return 0 if the lease is shared, or there is no such lease.
+#[must_use]
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_holder_limit(info: *const fencelock_info, index: usize) -> u32 {
     field(info, |lock| lock.holders.get(index)?.limit).unwrap_or(0)
@@ -354,6 +374,7 @@ pub extern "C" fn fencelock_info_holder_limit(info: *const fencelock_info, index
 /// Returns the metadata of one lease.
 ///
 /// @return UTF-8, valid until the info is freed; NULL if there is none or no such lease.
+#[must_use]
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_holder_metadata(
     info: *const fencelock_info,
@@ -365,6 +386,7 @@ pub extern "C" fn fencelock_info_holder_metadata(
 /// Returns the trace context in which one lease was acquired, as a traceparent header.
 ///
 /// @return UTF-8, valid until the info is freed; NULL if there is none or no such lease.
+#[must_use]
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_holder_trace(
     info: *const fencelock_info,
@@ -374,6 +396,7 @@ pub extern "C" fn fencelock_info_holder_trace(
 }
 
 /// Returns the number of the server's waiters and of this client's local waiters.
+#[must_use]
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_queue_len(info: *const fencelock_info) -> usize {
     field(info, |lock| Some(lock.queue.len())).unwrap_or(0)
@@ -384,6 +407,7 @@ pub extern "C" fn fencelock_info_queue_len(info: *const fencelock_info) -> usize
 /// @param info The info.
 /// @param index The zero-based position in the queue.
 /// @return Valid until the info is freed; NULL if there is no such waiter.
+#[must_use]
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_waiter_owner(
     info: *const fencelock_info,
@@ -397,6 +421,7 @@ pub extern "C" fn fencelock_info_waiter_owner(
 /// @param info The info.
 /// @param index The zero-based position in the queue.
 /// @return Milliseconds; -1 if there is no such waiter.
+#[must_use]
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_waiter_waiting_ms(
     info: *const fencelock_info,
@@ -410,6 +435,7 @@ pub extern "C" fn fencelock_info_waiter_waiting_ms(
 /// @param info The info.
 /// @param index The zero-based position in the queue.
 /// @return UTF-8, valid until the info is freed; NULL if there is none or no such waiter.
+#[must_use]
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_waiter_metadata(
     info: *const fencelock_info,
@@ -421,6 +447,7 @@ pub extern "C" fn fencelock_info_waiter_metadata(
 /// Returns the trace context of a waiter, as a traceparent header.
 ///
 /// @return UTF-8, valid until the info is freed; NULL if there is none or no such waiter.
+#[must_use]
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_waiter_trace(
     info: *const fencelock_info,

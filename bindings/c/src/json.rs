@@ -39,6 +39,7 @@ impl HandleTarget for JsonText {
 /// @param[out] json To be freed with fencelock_json_free(); NULL on failure.
 /// @param[out] err See fencelock_error.
 /// @return FENCELOCK_OK, FENCELOCK_INVALID_ARGUMENT, FENCELOCK_FORKED.
+#[must_use]
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fencelock_stats(
     client: *mut fencelock_client,
@@ -64,6 +65,7 @@ pub unsafe extern "C" fn fencelock_stats(
 /// @param[out] json To be freed with fencelock_json_free(); NULL on failure.
 /// @param[out] err See fencelock_error.
 /// @return As fencelock_inspect().
+#[must_use]
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fencelock_guarantees(
     client: *mut fencelock_client,
@@ -82,6 +84,7 @@ pub unsafe extern "C" fn fencelock_guarantees(
 /// Returns the string itself.
 ///
 /// @return UTF-8, valid until the JSON is freed; "" for NULL or a freed JSON.
+#[must_use]
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_json_text(json: *const fencelock_json) -> *const c_char {
     value_or(c"".as_ptr(), || Ok(pointer::get(json)?.0.as_ptr()))

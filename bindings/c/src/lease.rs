@@ -58,6 +58,7 @@ impl Lease {
 /// and holders of a semaphore run concurrently.
 ///
 /// @return 0 for an invalid lease; a token is never 0.
+#[must_use]
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_lease_token(lease: *const fencelock_lease) -> u64 {
     value_or(0, || Ok(pointer::get(lease)?.lease.token().get()))
@@ -66,6 +67,7 @@ pub extern "C" fn fencelock_lease_token(lease: *const fencelock_lease) -> u64 {
 /// Returns the fencing token of one name, for a lock over several names.
 ///
 /// @return 0 if the lease does not have this name.
+#[must_use]
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fencelock_lease_token_of(
     lease: *const fencelock_lease,
@@ -83,6 +85,7 @@ pub unsafe extern "C" fn fencelock_lease_token_of(
 /// Returns the name of the lock.
 ///
 /// @return UTF-8, valid until the lease is freed; NULL for an invalid lease.
+#[must_use]
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_lease_name(lease: *const fencelock_lease) -> *const c_char {
     value_or(ptr::null(), || {
@@ -94,6 +97,7 @@ pub extern "C" fn fencelock_lease_name(lease: *const fencelock_lease) -> *const 
 /// Returns the owner id, as fencelock_inspect() shows it.
 ///
 /// @return 32 hexadecimal digits, valid until the lease is freed; NULL for an invalid lease.
+#[must_use]
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_lease_owner(lease: *const fencelock_lease) -> *const c_char {
     value_or(ptr::null(), || {
@@ -105,6 +109,7 @@ pub extern "C" fn fencelock_lease_owner(lease: *const fencelock_lease) -> *const
 /// Returns how long the lock is guaranteed to stay yours, even if renewals fail. No I/O.
 ///
 /// @return Milliseconds, rounded down; 0 when you don't hold the lock.
+#[must_use]
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_lease_remaining_ms(lease: *const fencelock_lease) -> i64 {
     value_or(0, || Ok(to_millis(pointer::get(lease)?.lease.remaining())))
@@ -115,6 +120,7 @@ pub extern "C" fn fencelock_lease_remaining_ms(lease: *const fencelock_lease) ->
 ///
 /// @return false also after a release, for an invalid lease, and for a lease of the parent in a
 /// forked child.
+#[must_use]
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_lease_is_held(lease: *const fencelock_lease) -> bool {
     value_or(false, || Ok(pointer::get(lease)?.lease.is_held()))
@@ -124,6 +130,7 @@ pub extern "C" fn fencelock_lease_is_held(lease: *const fencelock_lease) -> bool
 ///
 /// @return false after a release, for an invalid lease, and for a lease of the parent in a forked
 /// child.
+#[must_use]
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_lease_is_lost(lease: *const fencelock_lease) -> bool {
     value_or(false, || Ok(pointer::get(lease)?.lease.is_lost()))
@@ -136,6 +143,7 @@ pub extern "C" fn fencelock_lease_is_lost(lease: *const fencelock_lease) -> bool
 /// @param[out] err See fencelock_error.
 /// @return FENCELOCK_OK; FENCELOCK_LOST when the lease was lost or released; FENCELOCK_FORKED;
 /// FENCELOCK_INVALID_ARGUMENT.
+#[must_use]
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fencelock_lease_check(
     lease: *const fencelock_lease,
@@ -154,6 +162,7 @@ pub unsafe extern "C" fn fencelock_lease_check(
 /// @return FENCELOCK_OK; FENCELOCK_LOST when the lock is no longer yours; FENCELOCK_UNAVAILABLE
 /// after an outage of 30 s, and the lease continues until its deadline;
 /// FENCELOCK_CLOSED, FENCELOCK_FORKED, FENCELOCK_INVALID_ARGUMENT.
+#[must_use]
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fencelock_lease_renew(
     lease: *mut fencelock_lease,
@@ -177,6 +186,7 @@ pub unsafe extern "C" fn fencelock_lease_renew(
 /// @param[out] err See fencelock_error.
 /// @return FENCELOCK_OK, lost or not; FENCELOCK_CLOSED when the process is exiting;
 /// FENCELOCK_FORKED, FENCELOCK_INVALID_ARGUMENT.
+#[must_use]
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fencelock_lease_wait_lost(
     lease: *const fencelock_lease,
@@ -204,6 +214,7 @@ pub unsafe extern "C" fn fencelock_lease_wait_lost(
 /// @return The descriptor; -1 for an invalid lease and in a forked child, when the process is
 /// exiting, and when no descriptors are left. Always -1 on Windows; use
 /// fencelock_lease_wait_lost() there.
+#[must_use]
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_lease_lost_fd(lease: *const fencelock_lease) -> i32 {
     value_or(-1, || {
@@ -224,6 +235,7 @@ pub extern "C" fn fencelock_lease_lost_fd(lease: *const fencelock_lease) -> i32 
 /// ended; if this process knows that, the call returns at once, without I/O. FENCELOCK_UNAVAILABLE
 /// when an outage outlasts the lease, or lasts for 30 s; the release then continues in the
 /// background until the deadline. FENCELOCK_FORKED, FENCELOCK_INVALID_ARGUMENT.
+#[must_use]
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fencelock_release(
     lease: *mut fencelock_lease,
@@ -248,6 +260,7 @@ pub unsafe extern "C" fn fencelock_release(
 /// @param[out] err See fencelock_error.
 /// @return FENCELOCK_OK; FENCELOCK_UNSUPPORTED unless this is an exclusive lease of one name, on
 /// Redis (no quorum), MongoDB or memory. All other codes as in fencelock_lease_renew().
+#[must_use]
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fencelock_lease_detach(
     lease: *mut fencelock_lease,
@@ -274,6 +287,7 @@ pub unsafe extern "C" fn fencelock_lease_detach(
 /// @return FENCELOCK_OK if the lock is held. FENCELOCK_LOST when the lease was already resumed or
 /// has ended. FENCELOCK_INVALID_ARGUMENT when the string is damaged, or comes from another kind of
 /// backend, prefix or collection. All other codes as in fencelock_acquire().
+#[must_use]
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fencelock_resume(
     client: *mut fencelock_client,

@@ -4,6 +4,9 @@
 //! C never holds an address. Each opaque pointer is a handle (`fencelock_shared::handles`) in the
 //! form of a pointer, so a wrong pointer gives an error and not a crash.
 //!
+//! A function with a result is `#[must_use]`, which becomes `[[nodiscard]]`. Closing a client and
+//! cancelling are the exceptions, because they only fail for an invalid object or after a fork.
+//!
 //! A callback never runs on the engine's thread, because a slow callback would stop all renewals.
 //! The library is never unloaded, because its threads would lose their code.
 

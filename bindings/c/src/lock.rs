@@ -46,6 +46,7 @@ impl HandleTarget for Lock {
 /// @param[out] err See fencelock_error.
 /// @return FENCELOCK_OK; FENCELOCK_INVALID_ARGUMENT, with the allowed values in the message;
 /// FENCELOCK_FORKED.
+#[must_use]
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fencelock_lock_new(
     client: *mut fencelock_client,
@@ -78,6 +79,7 @@ pub unsafe extern "C" fn fencelock_lock_new(
 /// @param[out] lock As in fencelock_lock_new().
 /// @param[out] err See fencelock_error.
 /// @return As fencelock_lock_new().
+#[must_use]
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fencelock_lock_all_new(
     client: *mut fencelock_client,
@@ -102,6 +104,7 @@ pub unsafe extern "C" fn fencelock_lock_all_new(
 /// Returns the name of a lock. For several names, returns the first in the order of their bytes.
 ///
 /// @return UTF-8, valid until the lock is freed; NULL for an invalid lock.
+#[must_use]
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_lock_name(lock: *const fencelock_lock) -> *const c_char {
     value_or(ptr::null(), || {
@@ -144,6 +147,7 @@ pub(crate) fn call_timeout(millis: i64) -> Result<CallTimeout> {
 /// client has more calls than the server answers in time.
 /// FENCELOCK_AUTH_FAILED, FENCELOCK_CONFLICT or FENCELOCK_UNSUPPORTED if the backend rejects the
 /// request. FENCELOCK_CLOSED, FENCELOCK_FORKED, FENCELOCK_INVALID_ARGUMENT.
+#[must_use]
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fencelock_acquire(
     lock: *mut fencelock_lock,
@@ -174,6 +178,7 @@ pub unsafe extern "C" fn fencelock_acquire(
 /// @return FENCELOCK_OK if the lock is held. FENCELOCK_TIMEOUT if it is taken, which counts as a
 /// failure so that a caller that only checks for FENCELOCK_OK never works without the lock. All
 /// other codes as in fencelock_acquire().
+#[must_use]
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fencelock_try_acquire(
     lock: *mut fencelock_lock,

@@ -91,6 +91,7 @@ impl Callback {
 /// @param[out] err See fencelock_error.
 /// @return FENCELOCK_OK if the wait has started. FENCELOCK_INVALID_ARGUMENT, FENCELOCK_FORKED;
 /// FENCELOCK_CLOSED when the process is exiting.
+#[must_use]
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fencelock_acquire_async(
     lock: *mut fencelock_lock,

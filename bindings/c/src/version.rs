@@ -11,6 +11,7 @@ const VERSION: &CStr =
 /// Returns the version of the loaded library. FENCELOCK_VERSION is the version of the header.
 ///
 /// @return A constant string such as "1.2.3".
+#[must_use]
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_version() -> *const c_char {
     VERSION.as_ptr()

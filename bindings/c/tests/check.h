@@ -3,7 +3,7 @@
 #define CHECK_H
 
 /* Prints the message and exits with a failure. */
-_Noreturn void fail_at(const char *file, int line, const char *format, ...)
+[[noreturn]] void fail_at(const char *file, int line, const char *format, ...)
     __attribute__((format(printf, 3, 4)));
 
 #define FAIL(...) fail_at(__FILE__, __LINE__, __VA_ARGS__)

@@ -86,8 +86,7 @@ static void check_bounds(const struct run *run, double actual_ms) {
         fail_step(run, "is %.3f ms", actual_ms);
 }
 
-static char *optional_text(const struct run *run, const json_t *object, const char *key) {
-    (void)run;
+static char *optional_text(const struct run *, const json_t *object, const char *key) {
     const json_t *value = json_object_get(object, key);
     return value == NULL || json_is_null(value) ? NULL : copy_text(value);
 }
@@ -298,8 +297,7 @@ static void do_release(struct run *run, struct outcome *outcome) {
     outcome->code = fencelock_release(find(run, LEASE, "lease")->object, &outcome->error);
 }
 
-static void do_drop(struct run *run, struct outcome *outcome) {
-    (void)outcome;
+static void do_drop(struct run *run, struct outcome *) {
     fencelock_lease_free(find(run, LEASE, "lease")->object);
 }
 
@@ -327,13 +325,11 @@ static void do_check(struct run *run, struct outcome *outcome) {
     outcome->code = fencelock_lease_check(find(run, LEASE, "lease")->object, &outcome->error);
 }
 
-static void do_held(struct run *run, struct outcome *outcome) {
-    (void)outcome;
+static void do_held(struct run *run, struct outcome *) {
     check_expected_bool(run, fencelock_lease_is_held(find(run, LEASE, "lease")->object));
 }
 
-static void do_is_lost(struct run *run, struct outcome *outcome) {
-    (void)outcome;
+static void do_is_lost(struct run *run, struct outcome *) {
     check_expected_bool(run, fencelock_lease_is_lost(find(run, LEASE, "lease")->object));
 }
 
@@ -347,13 +343,11 @@ static void do_wait_lost(struct run *run, struct outcome *outcome) {
         check_expected_bool(run, lost);
 }
 
-static void do_remaining(struct run *run, struct outcome *outcome) {
-    (void)outcome;
+static void do_remaining(struct run *run, struct outcome *) {
     check_bounds(run, (double)fencelock_lease_remaining_ms(find(run, LEASE, "lease")->object));
 }
 
-static void do_token(struct run *run, struct outcome *outcome) {
-    (void)outcome;
+static void do_token(struct run *run, struct outcome *) {
     json_int_t token = json_integer_value(json_object_get(run->tokens, string_argument(run, "lease")));
     size_t index;
     json_t *other;
@@ -367,8 +361,7 @@ static void do_token(struct run *run, struct outcome *outcome) {
     }
 }
 
-static void do_tokens(struct run *run, struct outcome *outcome) {
-    (void)outcome;
+static void do_tokens(struct run *run, struct outcome *) {
     const fencelock_lease *lease = find(run, LEASE, "lease")->object;
     size_t index;
     json_t *name;
@@ -465,23 +458,19 @@ static void do_force_release(struct run *run, struct outcome *outcome) {
         check_expected_bool(run, ended);
 }
 
-static void do_sleep(struct run *run, struct outcome *outcome) {
-    (void)outcome;
+static void do_sleep(struct run *run, struct outcome *) {
     sleep_ms((long)to_millis(run, json_object_get(run->step, "ms")));
 }
 
-static void do_stopwatch(struct run *run, struct outcome *outcome) {
-    (void)outcome;
+static void do_stopwatch(struct run *run, struct outcome *) {
     store(run, STOPWATCH, string_argument(run, "as"), NULL);
 }
 
-static void do_elapsed(struct run *run, struct outcome *outcome) {
-    (void)outcome;
+static void do_elapsed(struct run *run, struct outcome *) {
     check_bounds(run, (now_s() - find(run, STOPWATCH, "since")->started) * 1000);
 }
 
-static void do_redis(struct run *run, struct outcome *outcome) {
-    (void)outcome;
+static void do_redis(struct run *run, struct outcome *) {
     const json_t *list = json_object_get(run->step, "arguments");
     size_t number = json_array_size(list);
     const char **arguments = calloc(number + 1, sizeof *arguments);

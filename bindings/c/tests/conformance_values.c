@@ -174,7 +174,7 @@ bool info_matches(const json_t *shows, const fencelock_info *info, const json_t 
     return true;
 }
 
-_Noreturn void fail_step(const struct run *run, const char *format, ...) {
+[[noreturn]] void fail_step(const struct run *run, const char *format, ...) {
     char why[2048];
     va_list values;
     va_start(values, format);

@@ -13,7 +13,7 @@
 
 const char *const BACKENDS[] = {"memory", "file", "redis", "mongodb", "zookeeper", NULL};
 
-_Noreturn void fail_at(const char *file, int line, const char *format, ...) {
+[[noreturn]] void fail_at(const char *file, int line, const char *format, ...) {
     va_list values;
     va_start(values, format);
     fprintf(stderr, "%s:%d: ", file, line);
@@ -35,7 +35,7 @@ void sleep_ms(long ms) {
 }
 
 unsigned random_below(unsigned limit) {
-    static __thread unsigned seed;
+    static thread_local unsigned seed;
     if (seed == 0)
         seed = (unsigned)(now_s() * 1e6) ^ (unsigned)getpid() << 16;
     return (unsigned)rand_r(&seed) % limit;
@@ -77,8 +77,7 @@ void fixture_setup(struct fixture *fixture, const char *backend) {
     }
 }
 
-static int remove_entry(const char *path, const struct stat *status, int type, struct FTW *position) {
-    (void)status, (void)type, (void)position;
+static int remove_entry(const char *path, const struct stat *, int, struct FTW *) {
     return remove(path);
 }
 

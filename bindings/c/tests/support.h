@@ -3,7 +3,6 @@
 #define SUPPORT_H
 
 #include <fencelock.h>
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

@@ -20,8 +20,7 @@ static const struct {
 };
 
 /* Each kind of error in the core has its own code and name in C. */
-static void every_kind_has_a_code(const void *unused) {
-    (void)unused;
+static void every_kind_has_a_code(const void *) {
     size_t number = sizeof KINDS / sizeof *KINDS;
     for (size_t i = 0; i < number; i++) {
         fencelock_error *err;
@@ -40,8 +39,7 @@ static void every_kind_has_a_code(const void *unused) {
     CHECK_STR_EQ(fencelock_version(), FENCELOCK_VERSION);
 }
 
-static void null_is_an_error(const void *unused) {
-    (void)unused;
+static void null_is_an_error(const void *) {
     const fencelock_code invalid = FENCELOCK_INVALID_ARGUMENT;
     fencelock_client *client = must_connect("memory:");
     fencelock_lock *lock = new_lock(client, "a");
@@ -111,13 +109,11 @@ static void null_is_an_error(const void *unused) {
     fencelock_client_free(client);
 }
 
-static void never_called(fencelock_code code, fencelock_lease *lease, fencelock_error *err, void *data) {
-    (void)code, (void)lease, (void)err, (void)data;
+static void never_called(fencelock_code, fencelock_lease *, fencelock_error *, void *) {
     FAIL("called");
 }
 
-static void freed_objects_are_errors(const void *unused) {
-    (void)unused;
+static void freed_objects_are_errors(const void *) {
     const fencelock_code invalid = FENCELOCK_INVALID_ARGUMENT;
     fencelock_client *client = must_connect("memory:");
     fencelock_lock *lock = new_lock(client, "a");
@@ -173,8 +169,7 @@ static void freed_objects_are_errors(const void *unused) {
     CHECK_CODE(fencelock_client_close(client, &err), invalid);
 }
 
-static void objects_of_another_type_are_errors(const void *unused) {
-    (void)unused;
+static void objects_of_another_type_are_errors(const void *) {
     fencelock_client *client = must_connect("memory:");
     fencelock_lock *lock = new_lock(client, "a");
     fencelock_lease *lease = must_acquire(lock), *none;
@@ -191,8 +186,7 @@ static void objects_of_another_type_are_errors(const void *unused) {
     fencelock_client_free(client);
 }
 
-static void g10_texts_are_utf_8(const void *unused) {
-    (void)unused;
+static void g10_texts_are_utf_8(const void *) {
     fencelock_client *client = must_connect("memory:"), *none;
     fencelock_lock *lock;
     fencelock_info *info;
@@ -206,8 +200,7 @@ static void g10_texts_are_utf_8(const void *unused) {
     fencelock_client_free(client);
 }
 
-static void g10_the_first_invalid_option_is_reported(const void *unused) {
-    (void)unused;
+static void g10_the_first_invalid_option_is_reported(const void *) {
     fencelock_client_options *options = fencelock_client_options_new();
     fencelock_client_options_set_connect_timeout_ms(options, -5);
     fencelock_client_options_set_node_layout(options, "nonsense");
@@ -252,8 +245,7 @@ static void g10_the_first_invalid_option_is_reported(const void *unused) {
     fencelock_client_options_free(options);
 }
 
-static void options_are_reusable(const void *unused) {
-    (void)unused;
+static void options_are_reusable(const void *) {
     fencelock_client *client = must_connect("memory:");
     fencelock_lock_options *options = fencelock_lock_options_new();
     fencelock_lock_options_set_metadata(options, "first");
@@ -276,8 +268,7 @@ static void options_are_reusable(const void *unused) {
     fencelock_client_free(client);
 }
 
-static void the_default_metadata_names_c(const void *unused) {
-    (void)unused;
+static void the_default_metadata_names_c(const void *) {
     fencelock_client *client = must_connect("memory:");
     fencelock_lock *lock = new_lock(client, "a");
     fencelock_lease *lease = must_acquire(lock);
@@ -296,8 +287,7 @@ static void the_default_metadata_names_c(const void *unused) {
     fencelock_client_free(client);
 }
 
-static void timeout_errors_stats_and_guarantees_have_details(const void *unused) {
-    (void)unused;
+static void timeout_errors_stats_and_guarantees_have_details(const void *) {
     fencelock_client *client = must_connect("memory:");
     fencelock_lock_options *options = fencelock_lock_options_new();
     fencelock_lock_options_set_metadata(options, "nightly report");
@@ -333,8 +323,7 @@ static void timeout_errors_stats_and_guarantees_have_details(const void *unused)
     fencelock_client_free(client);
 }
 
-static void the_url_may_come_from_the_environment(const void *unused) {
-    (void)unused;
+static void the_url_may_come_from_the_environment(const void *) {
     fencelock_client *client;
     unsetenv("FENCELOCK_URL");
     CHECK_CODE(fencelock_connect(NULL, &client, &err), FENCELOCK_INVALID_ARGUMENT);
@@ -356,8 +345,7 @@ static void check_getters_exist(const char *prefix, json_t *fields) {
 }
 
 /* Statistics and guarantees need no getters, because C gets their JSON. */
-static void every_field_of_the_model_has_a_getter(const void *unused) {
-    (void)unused;
+static void every_field_of_the_model_has_a_getter(const void *) {
     json_t *sample = json_load_file(FENCELOCK_TESTS "/../../shared/tests/model.json", JSON_ALLOW_NUL, NULL);
     json_t *lock = json_object_get(sample, "lock");
     check_getters_exist("fencelock_info", lock);

@@ -261,8 +261,7 @@ static struct rlimit forbid_threads(void) {
 }
 
 /* The callbacks wait for each other, and the shortage outlasts the ttl of their leases. */
-static void g4_callbacks_and_leases_survive_a_shortage_of_threads(const void *unused) {
-    (void)unused;
+static void g4_callbacks_and_leases_survive_a_shortage_of_threads(const void *) {
     setenv("RUST_MIN_STACK", "536870912", 1);
     struct fixture fixture;
     fixture_setup(&fixture, "redis");

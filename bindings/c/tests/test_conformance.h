@@ -29,7 +29,7 @@ struct run {
 };
 
 /* Fails the test, and names the current step. */
-_Noreturn void fail_step(const struct run *run, const char *format, ...) __attribute__((format(printf, 2, 3)));
+[[noreturn]] void fail_step(const struct run *run, const char *format, ...) __attribute__((format(printf, 2, 3)));
 
 /* Executes all steps, and fails the test on any difference. */
 void run_steps(const struct fixture *fixture, const json_t *steps);

@@ -123,8 +123,7 @@ static void *wait_until_lost(void *lease) {
     return NULL;
 }
 
-static void waiting_for_the_loss_keeps_no_lease(const void *unused) {
-    (void)unused;
+static void waiting_for_the_loss_keeps_no_lease(const void *) {
     fencelock_client *client = must_connect("memory:");
     fencelock_lock *lock = new_lock(client, "a");
     fencelock_lease *lease = must_acquire(lock);
@@ -189,8 +188,7 @@ static void g5_try_acquire_is_a_failure_on_a_held_lock(const void *backend) {
     fixture_teardown(&fixture);
 }
 
-static void g12_a_detached_lease_outlives_its_object(const void *unused) {
-    (void)unused;
+static void g12_a_detached_lease_outlives_its_object(const void *) {
     fencelock_client *client = must_connect("memory:");
     fencelock_lock *lock = new_lock(client, "job");
     fencelock_lease *lease = must_acquire(lock);

@@ -26,8 +26,7 @@ static int count_holders(fencelock_client *client, const fencelock_lock_options 
     return count;
 }
 
-static void g1_shared_can_be_set_back(const void *unused) {
-    (void)unused;
+static void g1_shared_can_be_set_back(const void *) {
     fencelock_client *client = must_connect("memory:");
     fencelock_lock_options *options = fencelock_lock_options_new();
     fencelock_lock_options_set_shared(options, true);
@@ -40,8 +39,7 @@ static void g1_shared_can_be_set_back(const void *unused) {
     fencelock_client_free(client);
 }
 
-static void g1_the_limit_can_be_set_back(const void *unused) {
-    (void)unused;
+static void g1_the_limit_can_be_set_back(const void *) {
     fencelock_client *client = must_connect("memory:");
     fencelock_lock_options *options = fencelock_lock_options_new();
     SET_BACK(fencelock_lock_options_set_limit, 3, 1);
@@ -66,8 +64,7 @@ static void g1_the_limit_can_be_set_back(const void *unused) {
     } while (0)
 #define PAIR(one, other) one, other
 
-static void each_setter_can_be_set_back(const void *unused) {
-    (void)unused;
+static void each_setter_can_be_set_back(const void *) {
     fencelock_client_options *client = fencelock_client_options_new();
     fencelock_lock_options *lock = fencelock_lock_options_new();
     CHECK_SETS_BACK(lock, timeout_ms, -1, 0);
@@ -110,8 +107,7 @@ static void *check_login(void *listener) {
     return NULL;
 }
 
-static void credentials_can_be_set_back(const void *unused) {
-    (void)unused;
+static void credentials_can_be_set_back(const void *) {
     fencelock_client *client;
     fencelock_client_options *options = fencelock_client_options_new();
     SET_BACK(fencelock_client_options_set_username, "earlier", "");

@@ -7,14 +7,19 @@
 #include "support.h"
 
 static const char *const CHECKS[] = {
-    "header_c11_gcc",
-    "header_c11_clang",
-    "header_cpp17_gcc",
-    "header_cpp17_clang",
+    "header_c23_gcc",
+    "header_c23_clang",
+    "header_cpp23_gcc",
+    "header_cpp23_clang",
+    "ignored_results_warn_in_c_gcc",
+    "ignored_results_warn_in_c_clang",
+    "ignored_results_warn_in_cpp_gcc",
+    "ignored_results_warn_in_cpp_clang",
     "pkg_config_shared",
     "pkg_config_static",
     "cmake_shared",
     "cmake_static",
+    "cmake_cpp",
     "moved_elsewhere",
     "only_fencelock_symbols",
     "soname_has_the_version",

@@ -11,7 +11,7 @@
 #include "support.h"
 
 /* Ends a child without the exit handlers of its parent. */
-static _Noreturn void exit_without_handlers(void) {
+[[noreturn]] static void exit_without_handlers(void) {
     fflush(NULL);
     _exit(0);
 }
@@ -22,8 +22,7 @@ static void check_child_succeeds(pid_t child) {
     CHECK(WIFEXITED(status) && WEXITSTATUS(status) == 0);
 }
 
-static void never_called(fencelock_code code, fencelock_lease *lease, fencelock_error *err, void *data) {
-    (void)code, (void)lease, (void)err, (void)data;
+static void never_called(fencelock_code, fencelock_lease *, fencelock_error *, void *) {
     FAIL("called");
 }
 
@@ -56,8 +55,7 @@ static void use_inherited_objects(fencelock_client *client, fencelock_lock *lock
     fencelock_client_free(client);
 }
 
-static void free_result(fencelock_code code, fencelock_lease *lease, fencelock_error *err, void *data) {
-    (void)code, (void)data;
+static void free_result(fencelock_code, fencelock_lease *lease, fencelock_error *err, void *) {
     fencelock_lease_free(lease);
     fencelock_error_free(err);
 }
@@ -164,15 +162,14 @@ static void *keep_calling(void *argument) {
     while (!callers->stop) {
         fencelock_lock *lock = new_lock(callers->client, "a");
         fencelock_lease *lease;
-        fencelock_acquire(lock, 0, &lease, NULL);
+        (void)fencelock_acquire(lock, 0, &lease, NULL);
         fencelock_lease_free(lease);
         fencelock_lock_free(lock);
     }
     return NULL;
 }
 
-static void g9_a_child_forked_during_calls_does_not_hang(const void *unused) {
-    (void)unused;
+static void g9_a_child_forked_during_calls_does_not_hang(const void *) {
     struct callers callers = {.client = must_connect("memory:")};
     pthread_t threads[4];
     for (int i = 0; i < 4; i++)
@@ -200,7 +197,7 @@ typedef void (*exit_scenario)(const char *url);
 
 static void *wait_forever(void *lock) {
     fencelock_lease *lease;
-    fencelock_acquire(lock, -1, &lease, NULL);
+    (void)fencelock_acquire(lock, -1, &lease, NULL);
     return NULL;
 }
 
@@ -255,8 +252,7 @@ static void with_a_handler_that_runs_early(const char *url) {
 
 static atomic_bool is_logging, is_torn_down;
 
-static void log_until_torn_down(int32_t level, const char *message, void *data) {
-    (void)level, (void)message, (void)data;
+static void log_until_torn_down(int32_t, const char *, void *) {
     CHECK(!is_torn_down);
     is_logging = true;
     while (!is_torn_down)
@@ -269,8 +265,7 @@ static void tear_down(void) {
 }
 
 /* The host destroys its logger after the library's exit handler, while warnings are still queued. */
-static void g7_no_callback_starts_after_the_exit_handler(const void *unused) {
-    (void)unused;
+static void g7_no_callback_starts_after_the_exit_handler(const void *) {
     pid_t child = fork();
     if (child == 0) {
         atexit(tear_down);

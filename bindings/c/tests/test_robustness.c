@@ -105,8 +105,7 @@ static void g7_closing_ends_waits(const void *backend) {
 
 static volatile sig_atomic_t signal_count;
 
-static void count_signal(int number) {
-    (void)number;
+static void count_signal(int) {
     signal_count++;
 }
 
@@ -170,8 +169,7 @@ static void signals_of_the_process_are_left_to_the_host(const void *backend) {
     fixture_teardown(&fixture);
 }
 
-static void a_panic_becomes_an_error(const void *unused) {
-    (void)unused;
+static void a_panic_becomes_an_error(const void *) {
     fencelock_error *err;
     CHECK_EQ(fencelock_panic_for_test(&err), FENCELOCK_INTERNAL);
     CHECK(strstr(fencelock_error_message(err), "asked for by a test") != NULL);
@@ -203,8 +201,7 @@ static void capture_line(int32_t level, const char *message, void *data) {
     pthread_mutex_unlock(&log_capture->mutex);
 }
 
-static void never_logged(int32_t level, const char *message, void *data) {
-    (void)data;
+static void never_logged(int32_t level, const char *message, void *) {
     FAIL("logged at %d: %s", level, message);
 }
 
@@ -260,8 +257,7 @@ static void lock_and_unlock(fencelock_client *client, int first, int last) {
     }
 }
 
-static void memory_is_flat(const void *unused) {
-    (void)unused;
+static void memory_is_flat(const void *) {
     fencelock_client *client = must_connect("memory:");
     long sizes[30] = {0};
     int round = 0;

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use cbindgen::{Builder, Config, Language, Style};
+use cbindgen::{Builder, Config, FunctionConfig, Language, Style};
 
 /// The modules of the public interface, in the order of the header.
 const SOURCES: &[&str] = &[
@@ -40,9 +40,14 @@ fn header() -> Result<String> {
         header: Some(preamble.trim_end().to_owned()),
         include_guard: Some("FENCELOCK_H".to_owned()),
         no_includes: true,
+        // Debian's MinGW knows C23's attributes, but `bool` isn't a keyword there yet.
         sys_includes: ["stdbool.h", "stddef.h", "stdint.h"].map(str::to_owned).to_vec(),
         after_includes: Some(version()),
         usize_is_size_t: true,
+        function: FunctionConfig {
+            must_use: Some("[[nodiscard]]".to_owned()),
+            ..FunctionConfig::default()
+        },
         ..Config::default()
     };
     let sources = SOURCES.iter().map(|source| folder.join(format!("../src/{source}.rs")));
