@@ -2,8 +2,6 @@ package dev.fencelock.spring;
 
 import dev.fencelock.UnfencedException;
 import java.lang.reflect.ParameterizedType;
-import java.util.Arrays;
-import java.util.HashSet;
 import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.Future;
@@ -15,7 +13,7 @@ import org.springframework.util.ClassUtils;
 /** Recognises results whose work can run after their method has returned. */
 final class DeferredWork {
     /** These are names, because an application may lack the libraries. */
-    private static final Set<String> TYPES = new HashSet<>(Arrays.asList(
+    private static final Set<String> TYPES = Set.of(
             "java.lang.Runnable",
             "java.util.concurrent.Callable",
             "java.util.concurrent.CompletionStage",
@@ -30,12 +28,12 @@ final class DeferredWork {
             "org.springframework.web.context.request.async.DeferredResult",
             "org.springframework.web.context.request.async.WebAsyncTask",
             "org.springframework.web.servlet.mvc.method.annotation.ResponseBodyEmitter",
-            "org.springframework.web.servlet.mvc.method.annotation.StreamingResponseBody"));
+            "org.springframework.web.servlet.mvc.method.annotation.StreamingResponseBody");
 
     private static final boolean HAS_WEB =
             ClassUtils.isPresent("org.springframework.http.HttpEntity", DeferredWork.class.getClassLoader());
 
-    private static final ClassValue<Boolean> IS_DEFERRED = new ClassValue<Boolean>() {
+    private static final ClassValue<Boolean> IS_DEFERRED = new ClassValue<>() {
         @Override
         protected Boolean computeValue(Class<?> type) {
             boolean isFunction = type.isAnnotationPresent(FunctionalInterface.class)
@@ -70,19 +68,15 @@ final class DeferredWork {
 
     /** Returns the result itself or its content if that is unfinished work, or else null. */
     static Object findInValue(Object result) {
-        if (result == null) {
-            return null;
+        if (HAS_WEB && result instanceof HttpEntity<?> entity) {
+            return findInValue(entity.getBody());
         }
-        if (result instanceof Future) {
-            return ((Future<?>) result).isDone() ? null : result;
-        }
-        if (result instanceof Optional) {
-            return findInValue(((Optional<?>) result).orElse(null));
-        }
-        if (HAS_WEB && result instanceof HttpEntity) {
-            return findInValue(((HttpEntity<?>) result).getBody());
-        }
-        return IS_DEFERRED.get(result.getClass()) ? result : null;
+        return switch (result) {
+            case null -> null;
+            case Future<?> future -> future.isDone() ? null : future;
+            case Optional<?> optional -> findInValue(optional.orElse(null));
+            default -> IS_DEFERRED.get(result.getClass()) ? result : null;
+        };
     }
 
     /** Returns the error for a value that {@link #findInValue} has found. */

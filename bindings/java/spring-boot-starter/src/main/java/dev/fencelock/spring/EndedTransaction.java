@@ -3,6 +3,7 @@ package dev.fencelock.spring;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
 import org.springframework.transaction.interceptor.TransactionAspectSupport;
 import org.springframework.transaction.support.ResourceHolderSupport;
 import org.springframework.transaction.support.TransactionSynchronization;
@@ -17,6 +18,12 @@ import org.springframework.transaction.support.TransactionTemplate;
  * follow under the lock. A rejection wouldn't help, because Spring only logs a listener's exception.
  */
 final class EndedTransaction implements AutoCloseable {
+    /** The classes that call a listener or a transactional block. */
+    private static final Set<String> BOUNDARIES = Set.of(
+            TransactionSynchronizationUtils.class.getName(),
+            TransactionAspectSupport.class.getName(),
+            TransactionTemplate.class.getName());
+
     private final Map<Object, Object> resources = SpringTransaction.resources();
     private final boolean wasActive = TransactionSynchronizationManager.isActualTransactionActive();
     private final boolean wasReadOnly = TransactionSynchronizationManager.isCurrentTransactionReadOnly();
@@ -49,8 +56,8 @@ final class EndedTransaction implements AutoCloseable {
     private static boolean isBoundWithoutSynchronization() {
         return !TransactionSynchronizationManager.isSynchronizationActive()
                 && TransactionSynchronizationManager.getResourceMap().values().stream()
-                        .anyMatch(holder -> holder instanceof ResourceHolderSupport
-                                && ((ResourceHolderSupport) holder).isSynchronizedWithTransaction());
+                        .anyMatch(resource -> resource instanceof ResourceHolderSupport holder
+                                && holder.isSynchronizedWithTransaction());
     }
 
     /**
@@ -58,17 +65,11 @@ final class EndedTransaction implements AutoCloseable {
      * the stack, because neither a JDBC connection nor its holder shows that the transaction has ended.
      */
     private static boolean isInListener() {
-        for (StackTraceElement frame : new Throwable().getStackTrace()) {
-            String type = frame.getClassName();
-            if (type.equals(TransactionSynchronizationUtils.class.getName())) {
-                return frame.getMethodName().equals("invokeAfterCompletion");
-            }
-            if (type.equals(TransactionAspectSupport.class.getName())
-                    || type.equals(TransactionTemplate.class.getName())) {
-                return false;
-            }
-        }
-        return false;
+        return StackWalker.getInstance()
+                .walk(frames -> frames.filter(frame -> BOUNDARIES.contains(frame.getClassName()))
+                        .findFirst())
+                .filter(frame -> frame.getMethodName().equals("invokeAfterCompletion"))
+                .isPresent();
     }
 
     @Override

@@ -21,6 +21,6 @@ final class LockFactory {
     /** Checks the names and the options, and returns their lock without acquiring it. */
     NamedLock lock(List<String> names, LockOptions options) {
         LockOptions withTtl = Internals.ttl(options) == null ? options.ttl(properties.getTtl()) : options;
-        return names.size() == 1 ? client.lock(names.get(0), withTtl) : client.lockAll(names, withTtl);
+        return names.size() == 1 ? client.lock(names.getFirst(), withTtl) : client.lockAll(names, withTtl);
     }
 }

@@ -4,24 +4,9 @@ import dev.fencelock.Internals;
 import dev.fencelock.LockOptions;
 import java.time.Duration;
 
-/** The settings of {@link Locked}, apart from the name. */
-final class LockSettings {
+/** The settings of {@link Locked}, apart from the name. A null timeout stands for the time from the properties. */
+record LockSettings(LockOptions options, boolean isFenced, Duration timeout, boolean skipsIfLocked) {
     static final LockSettings FENCED = new LockSettings(LockOptions.defaults(), true, null, false);
-
-    final LockOptions options;
-    final boolean isFenced;
-
-    /** The timeout, as in {@link Locked#timeout}; null = the time from the properties. */
-    final Duration timeout;
-
-    final boolean skipsIfLocked;
-
-    LockSettings(LockOptions options, boolean isFenced, Duration timeout, boolean skipsIfLocked) {
-        this.options = options;
-        this.isFenced = isFenced;
-        this.timeout = timeout;
-        this.skipsIfLocked = skipsIfLocked;
-    }
 
     LockSettings withLimit(int limit) {
         return new LockSettings(options.limit(limit), isFenced, timeout, skipsIfLocked);

@@ -71,7 +71,7 @@ final class LockedCall {
 
     /** Runs work that begins the transaction, if any, and calls {@link #runBody}. Returns null for a skip. */
     <T, E extends Throwable> T run(Work<T, E> work) throws E {
-        try (EndedTransaction ended = EndedTransaction.suspend()) {
+        try (EndedTransaction _ = EndedTransaction.suspend()) {
             return acquire(work);
         }
     }
@@ -88,7 +88,7 @@ final class LockedCall {
             return work.run();
         }
         NamedLock lock = nextLock(missing);
-        if (!settings.skipsIfLocked) {
+        if (!settings.skipsIfLocked()) {
             return hold(lock, () -> acquire(work));
         }
         // The attempt is separate, so that no later timeout can pass for a taken lock.
@@ -108,18 +108,18 @@ final class LockedCall {
     /** Returns a lock that the thread already holds, or else the lock of all these names. */
     private NamedLock nextLock(List<String> missing) {
         for (String name : missing) {
-            NamedLock lock = locks.lock(Collections.singletonList(name), settings.options);
+            NamedLock lock = locks.lock(Collections.singletonList(name), settings.options());
             if (Reentry.depth(lock) > 0) {
                 return lock;
             }
         }
         isReentry = false;
-        return locks.lock(missing, settings.options);
+        return locks.lock(missing, settings.options());
     }
 
     private <T, E extends Throwable> T hold(NamedLock lock, Work<T, E> work) throws E {
-        Duration timeout = settings.timeout == null ? locks.properties.getTimeout() : settings.timeout;
-        return settings.isFenced ? holdFenced(lock, timeout, work) : holdPlain(lock, timeout, work);
+        Duration timeout = settings.timeout() == null ? locks.properties.getTimeout() : settings.timeout();
+        return settings.isFenced() ? holdFenced(lock, timeout, work) : holdPlain(lock, timeout, work);
     }
 
     private <T, E extends Throwable> T holdPlain(NamedLock lock, Duration timeout, Work<T, E> work) throws E {
@@ -131,7 +131,7 @@ final class LockedCall {
                 held.close();
             }
         };
-        try (Cleanup last = release) {
+        try (Cleanup _ = release) {
             holds.add(held);
             return work.run();
         }
@@ -168,10 +168,10 @@ final class LockedCall {
     /** Runs the body. Call this inside the method's transaction, if it has one. */
     <T, E extends Throwable> T runBody(Work<T, E> body) throws E {
         SpringTransaction transaction = SpringTransaction.current();
-        if (transaction == null && settings.isFenced) {
-            throw TransactionFence.noTransaction(names.get(0));
+        if (transaction == null && settings.isFenced()) {
+            throw TransactionFence.noTransaction(names.getFirst());
         }
-        if (!settings.isFenced) {
+        if (!settings.isFenced()) {
             // Advice inside the lock may have taken long.
             checkHolds();
             if (!isReentry
@@ -191,7 +191,7 @@ final class LockedCall {
         Map<Object, Object> resources = SpringTransaction.resources();
         resources.values().removeAll(outerResources.values());
         transaction.beforeCallbacks(isCommit -> hasCommitted |= isCommit);
-        Runnable check = settings.isFenced ? writeFence(transaction, resources)::verify : this::checkHolds;
+        Runnable check = settings.isFenced() ? writeFence(transaction, resources)::verify : this::checkHolds;
         try {
             return body.run();
         } finally {
@@ -206,16 +206,16 @@ final class LockedCall {
                     + " Unless it is shared, the lock lasts until the commit, so it can deadlock with other locks"
                     + " or rows. Lock all names where the transaction begins, in every caller");
         }
-        if (Internals.isShared(settings.options)) {
+        if (Internals.isShared(settings.options())) {
             // A reader has no write to protect, and its caller may need the exclusive lock next.
             return body.run();
         }
-        Runnable check = settings.isFenced ? writeFence(outer, outerResources)::verify : this::checkHolds;
+        Runnable check = settings.isFenced() ? writeFence(outer, outerResources)::verify : this::checkHolds;
         endsWithOuter = true;
         outer.checkBeforeCommit(check);
         outer.afterCallbacks(this::release, outerResources.values());
         // The fence can't wait for the commit to be verified, because the caller may roll back to a savepoint.
-        try (Cleanup last = check::run) {
+        try (Cleanup _ = check::run) {
             return body.run();
         }
     }
@@ -227,7 +227,7 @@ final class LockedCall {
         }
         TransactionFence fence = new TransactionFence(
                 fences, resources, locks.properties.getJdbc().isAllowLazyRouting());
-        transaction.beforeCallbacks(isCommit -> fence.end());
+        transaction.beforeCallbacks(_ -> fence.end());
         if (transaction == outer) {
             fence.join();
             OrmSessions.clearMyBatisCaches();

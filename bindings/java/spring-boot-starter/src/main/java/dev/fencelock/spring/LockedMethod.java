@@ -10,7 +10,6 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.Collection;
-import java.util.Collections;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
@@ -87,11 +86,11 @@ final class LockedMethod {
                 .map(each -> AnnotatedElementUtils.getAllMergedAnnotations(each, Locked.class))
                 .flatMap(Set::stream)
                 .distinct()
-                .collect(Collectors.toList());
+                .toList();
         if (nearest.size() > 1) {
             mistakes.add("the method has different @Locked annotations. Put all names in one of them");
         }
-        return nearest.get(0);
+        return nearest.getFirst();
     }
 
     private static boolean overrides(Method method, Method other) {
@@ -154,8 +153,8 @@ final class LockedMethod {
                 .minHold(parseTime("minHold", locked.minHold()))
                 .maxHold(parseTime("maxHold", locked.maxHold()))
                 .fair(locked.fair());
-        if (names.size() == 1 && isOwnGroup(names.get(0))) {
-            options = options.group(names.get(0).pattern());
+        if (names.size() == 1 && isOwnGroup(names.getFirst())) {
+            options = options.group(names.getFirst().pattern());
         }
         if (locked.shared()) {
             options = options.shared();
@@ -226,7 +225,7 @@ final class LockedMethod {
 
     private void checkResult(Class<?> type) {
         Class<?> declared = method.getReturnType();
-        if (settings.skipsIfLocked && declared.isPrimitive() && declared != void.class && declared != boolean.class) {
+        if (settings.skipsIfLocked() && declared.isPrimitive() && declared != void.class && declared != boolean.class) {
             mistakes.add("a skipped call has no " + declared + " to return. Return void, a boolean or an Optional");
         }
         ResolvableType result = ResolvableType.forMethodReturnType(method, type);
@@ -259,11 +258,11 @@ final class LockedMethod {
     List<String> checkRanges(LockFactory locks) {
         List<String> rejected = new ArrayList<>();
         for (NameTemplate name : names) {
-            collect(rejected, () -> locks.lock(Collections.singletonList(name.pattern()), LockOptions.defaults()));
+            collect(rejected, () -> locks.lock(List.of(name.pattern()), LockOptions.defaults()));
         }
-        List<String> any = Collections.singletonList("*");
-        collect(rejected, () -> locks.lock(any, LockOptions.defaults().timeout(settings.timeout)));
-        collect(rejected, () -> locks.lock(any, settings.options));
+        List<String> any = List.of("*");
+        collect(rejected, () -> locks.lock(any, LockOptions.defaults().timeout(settings.timeout())));
+        collect(rejected, () -> locks.lock(any, settings.options()));
         return rejected;
     }
 
@@ -296,10 +295,11 @@ final class LockedMethod {
         Set<String> all = new TreeSet<>();
         names.forEach(name -> all.addAll(name.evaluate(context)));
         if (all.isEmpty()) {
-            throw new InvalidArgumentException("lock \"" + names.get(0).pattern() + "\": the collection is empty, so "
-                    + describe(method) + " would run without a lock. Handle an empty collection before the call");
+            throw new InvalidArgumentException(
+                    "lock \"" + names.getFirst().pattern() + "\": the collection is empty, so " + describe(method)
+                            + " would run without a lock. Handle an empty collection before the call");
         }
-        return new ArrayList<>(all);
+        return List.copyOf(all);
     }
 
     static String describe(Method method) {

@@ -21,7 +21,7 @@ import org.springframework.transaction.support.TransactionTemplate;
  * a method. Inject the bean by its type. Its locks follow {@code fencelock.ttl} and {@code
  * fencelock.timeout}, unless you pass {@link LockOptions}. A unit test can create it with {@link #of}.
  */
-// Not final, because Mockito 4 can't mock a final class.
+// Not final, so that Spring can proxy the bean and a test can mock it.
 public class Locks {
     private final LockFactory factory;
     private final Supplier<PlatformTransactionManager> manager;
@@ -165,8 +165,8 @@ public class Locks {
         TransactionTemplate template = new TransactionTemplate(manager.get());
         LockedCall call = new LockedCall(factory, new ArrayList<>(names), LockSettings.FENCED, fencedWarnings);
         String name = names.iterator().next();
-        return call.run(
-                () -> template.execute(status -> call.runBody(() -> checkResult(name, body.doInTransaction(status)))));
+        return call.run(() ->
+                template.execute(status -> call.runBody(() -> checkResult(name, body.doInTransaction(status)))));
     }
 
     /**

@@ -27,12 +27,12 @@ final class MovedTransactions {
     /** Watches a transaction until {@link #forget}, given the holders that are bound to its thread. */
     static void watch(SpringTransaction transaction, Collection<Object> resources) {
         List<ResourceHolderSupport> holders = new ArrayList<>(resources.size());
-        for (Object holder : resources) {
+        for (Object resource : resources) {
             // MyBatis needs a callback to clear its holder.
-            if (holder instanceof ResourceHolderSupport
-                    && ((ResourceHolderSupport) holder).isSynchronizedWithTransaction()
+            if (resource instanceof ResourceHolderSupport holder
+                    && holder.isSynchronizedWithTransaction()
                     && !OrmSessions.isMyBatis(holder)) {
-                holders.add((ResourceHolderSupport) holder);
+                holders.add(holder);
             }
         }
         if (!holders.isEmpty()) {
@@ -50,8 +50,8 @@ final class MovedTransactions {
 
     private static void startThread() {
         try {
-            Thread thread = new Thread(MovedTransactions::run, "fencelock-transactions");
-            thread.setDaemon(true);
+            Thread thread =
+                    Thread.ofPlatform().name("fencelock-transactions").daemon().unstarted(MovedTransactions::run);
             // Tomcat would report the thread as a leak of the application.
             thread.setContextClassLoader(null);
             thread.start();

@@ -2,8 +2,6 @@ package dev.fencelock.spring;
 
 import dev.fencelock.InvalidArgumentException;
 import java.util.ArrayList;
-import java.util.Arrays;
-import java.util.Collections;
 import java.util.List;
 import java.util.Set;
 import java.util.regex.Matcher;
@@ -53,9 +51,9 @@ final class NameTemplate {
         this.label = label;
         try {
             Expression parsed = PARSER.parseExpression(source, ParserContext.TEMPLATE_EXPRESSION);
-            parts = parsed instanceof CompositeStringExpression
-                    ? Arrays.asList(((CompositeStringExpression) parsed).getExpressions())
-                    : Collections.singletonList(parsed);
+            parts = parsed instanceof CompositeStringExpression composite
+                    ? List.of(composite.getExpressions())
+                    : List.of(parsed);
         } catch (ParseException error) {
             throw new InvalidArgumentException(quote(error.getSimpleMessage()));
         }
@@ -75,7 +73,7 @@ final class NameTemplate {
 
     /** Returns the names for one call: one, or one for each element of a collection. */
     List<String> evaluate(EvaluationContext context) {
-        List<String> names = Collections.singletonList("");
+        List<String> names = List.of("");
         int collections = 0;
         for (Expression part : parts) {
             try {
@@ -96,7 +94,7 @@ final class NameTemplate {
     /** Returns the value of a template that is only one expression. */
     Object evaluateAlone(EvaluationContext context) {
         try {
-            return parts.get(0).getValue(context);
+            return parts.getFirst().getValue(context);
         } catch (EvaluationException | InvalidArgumentException error) {
             throw new InvalidArgumentException(quote(error.getMessage()));
         }
@@ -113,8 +111,8 @@ final class NameTemplate {
         List<String> mistakes = new ArrayList<>();
         checkText(pattern(), variables, mistakes);
         for (Expression part : parts) {
-            if (part instanceof SpelExpression) {
-                SpelNode root = ((SpelExpression) part).getAST();
+            if (part instanceof SpelExpression expression) {
+                SpelNode root = expression.getAST();
                 checkStart(root, mistakes);
                 checkVariables(root, variables, mistakes);
             }

@@ -27,7 +27,7 @@ import org.springframework.util.ObjectUtils;
  * <p>As a {@link TypeConverter}, this class applies the same rule to {@code 'product/' + #id}.
  */
 final class NameValues implements TypeConverter {
-    private static final List<Class<?>> STABLE_TYPES = Arrays.asList(
+    private static final List<Class<?>> STABLE_TYPES = List.of(
             CharSequence.class,
             Character.class,
             Boolean.class,
@@ -62,8 +62,8 @@ final class NameValues implements TypeConverter {
         List<String> texts = new ArrayList<>();
         if (value == null || !isMultiple(value.getClass())) {
             texts.add(text(value));
-        } else if (value instanceof Collection) {
-            ((Collection<?>) value).forEach(element -> texts.addAll(texts(element)));
+        } else if (value instanceof Collection<?> elements) {
+            elements.forEach(element -> texts.addAll(texts(element)));
         } else {
             texts.addAll(texts(Arrays.asList(ObjectUtils.toObjectArray(value))));
         }
@@ -77,13 +77,13 @@ final class NameValues implements TypeConverter {
         if (!isStable(value.getClass())) {
             throw new InvalidArgumentException(describeUnstable(value.getClass()));
         }
-        if (value instanceof BigDecimal) {
-            BigDecimal number = ((BigDecimal) value).stripTrailingZeros();
+        if (value instanceof BigDecimal decimal) {
+            BigDecimal number = decimal.stripTrailingZeros();
             // Without an exponent, a request with 1e999999999 would need a gigabyte.
             boolean isHuge = Math.abs((long) number.scale()) > MAX_NAME_BYTES;
             return isHuge ? number.toString() : number.toPlainString();
         }
-        return value instanceof Enum ? ((Enum<?>) value).name() : value.toString();
+        return value instanceof Enum<?> constant ? constant.name() : value.toString();
     }
 
     private static boolean isStable(Class<?> type) {

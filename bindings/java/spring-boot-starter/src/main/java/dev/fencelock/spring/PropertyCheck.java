@@ -2,7 +2,6 @@ package dev.fencelock.spring;
 
 import dev.fencelock.InvalidArgumentException;
 import dev.fencelock.spring.autoconfigure.FencelockProperties;
-import java.util.Arrays;
 import java.util.List;
 import java.util.Objects;
 import java.util.stream.Collectors;
@@ -21,7 +20,7 @@ import org.springframework.core.env.SystemEnvironmentPropertySource;
 final class PropertyCheck {
     private static final ConfigurationPropertyName ROOT = ConfigurationPropertyName.of("fencelock");
 
-    private static final List<String> KNOWN = Arrays.asList(
+    private static final List<String> KNOWN = List.of(
             "url",
             "username",
             "password",
@@ -37,13 +36,13 @@ final class PropertyCheck {
 
     /** The sources that aren't files. Others use the prefix there, as in FENCELOCK_TOKEN and -Dfencelock.tmpdir. */
     private static final List<String> UNCHECKED_SOURCES =
-            Arrays.asList("systemEnvironment", "systemProperties", "spring.application.json", "defaultProperties");
+            List.of("systemEnvironment", "systemProperties", "spring.application.json", "defaultProperties");
 
     private PropertyCheck() {}
 
     static void run(Environment environment) {
         checkNames(environment);
-        for (String name : new String[] {"fencelock.timeout", "fencelock.ttl"}) {
+        for (String name : List.of("fencelock.timeout", "fencelock.ttl")) {
             String time = Binder.get(environment).bind(name, String.class).orElse("");
             if (FencelockProperties.lacksUnit(time)) {
                 throw new InvalidConfigurationPropertyValueException(name, time, "Add a unit, as in 500ms or 30s");
@@ -68,11 +67,10 @@ final class PropertyCheck {
     }
 
     private static boolean isChecked(ConfigurationPropertySource source) {
-        Object underlying = source.getUnderlyingSource();
         return source instanceof IterableConfigurationPropertySource
-                && underlying instanceof PropertySource
+                && source.getUnderlyingSource() instanceof PropertySource<?> underlying
                 && !(underlying instanceof SystemEnvironmentPropertySource)
-                && !UNCHECKED_SOURCES.contains(((PropertySource<?>) underlying).getName());
+                && !UNCHECKED_SOURCES.contains(underlying.getName());
     }
 
     /** Ignores case, dashes and underscores, as Spring does. */

@@ -3,7 +3,7 @@ package dev.fencelock.spring;
 import dev.fencelock.InvalidArgumentException;
 import java.io.Serializable;
 import java.lang.reflect.Method;
-import java.util.Collections;
+import java.util.List;
 import org.aopalliance.aop.Advice;
 import org.springframework.aop.Advisor;
 import org.springframework.aop.MethodMatcher;
@@ -37,7 +37,7 @@ final class RepeatedAdvice {
         if (outer.isFrozen()) {
             throw new InvalidArgumentException(LockedMethod.describe(
                     type.getName(),
-                    Collections.singleton("a second proxy creator would take each lock twice, and its proxy is"
+                    List.of("a second proxy creator would take each lock twice, and its proxy is"
                             + " frozen. Remove setFrozen(true) from that creator")));
         }
         for (Advisor advisor : outer.getAdvisors()) {
@@ -45,10 +45,10 @@ final class RepeatedAdvice {
             if (advice instanceof LockedInterceptor || advice instanceof LockedInterceptor.Inner) {
                 outer.removeAdvisor(advisor);
             } else if ((advice instanceof TransactionInterceptor || advice instanceof CacheInterceptor)
-                    && advisor instanceof PointcutAdvisor
+                    && advisor instanceof PointcutAdvisor repeated
                     && inner.indexOf(advice) >= 0) {
                 MethodMatcher unlocked = new UnlockedMethods(type);
-                ComposablePointcut others = new ComposablePointcut(((PointcutAdvisor) advisor).getPointcut());
+                ComposablePointcut others = new ComposablePointcut(repeated.getPointcut());
                 outer.replaceAdvisor(advisor, new DefaultPointcutAdvisor(others.intersection(unlocked), advice));
             }
         }

@@ -1,33 +1,24 @@
 package dev.fencelock.spring;
 
-import java.lang.reflect.Method;
 import org.springframework.beans.factory.config.BeanPostProcessor;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.boot.SpringBootVersion;
 import org.springframework.context.ApplicationContextInitializer;
 import org.springframework.context.ConfigurableApplicationContext;
-import org.springframework.util.ClassUtils;
 
 /**
- * Fails the startup if {@link Locked} would have no effect, because Spring Boot is too old or a
- * context lacks the auto-configuration. Every {@code SpringApplication} runs this class, even in a
- * test slice.
+ * Fails the startup if Spring Boot is too old, or if {@link Locked} would have no effect because a context
+ * lacks the auto-configuration. Every {@code SpringApplication} runs this class, even in a test slice.
  */
 final class StarterGuard implements ApplicationContextInitializer<ConfigurableApplicationContext> {
     @Override
     public void initialize(ConfigurableApplicationContext context) {
-        if (!isSupportedVersion()) {
-            throw new IllegalStateException("fencelock's starter needs Spring Boot 2.6.4 or later, and this is "
-                    + SpringBootVersion.getVersion()
+        String version = SpringBootVersion.getVersion();
+        if (version.matches("(2|3\\.[0-4])\\..*")) {
+            throw new IllegalStateException("fencelock's starter needs Spring Boot 3.5 or later, and this is " + version
                     + ". Upgrade Spring Boot, or use the library dev.fencelock:fencelock without the starter");
         }
         context.addBeanFactoryPostProcessor(StarterGuard::checkNewBeans);
-    }
-
-    /** Looks for what Spring Boot 2.6.0 and 2.6.4 brought, because a repackaged jar may not know its version. */
-    private static boolean isSupportedVersion() {
-        return ClassUtils.isPresent("org.springframework.boot.info.JavaInfo", SpringBootVersion.class.getClassLoader())
-                && ClassUtils.hasMethod(ClassUtils.class, "getInterfaceMethodIfPossible", Method.class, Class.class);
     }
 
     /** Checks the beans as Spring creates them, which leaves out the mocks of a test. */

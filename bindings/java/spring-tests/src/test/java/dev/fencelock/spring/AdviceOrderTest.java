@@ -117,12 +117,7 @@ class AdviceOrderTest {
             service.price();
             try (RustLock taken = app.other().acquire(Race.NAME)) {
                 assertThatThrownBy(service::price).isInstanceOf(LockTimeoutException.class);
-                if (App.BOOT == 2) {
-                    // Spring Retry 1 has the same order as the transaction.
-                    assertThatThrownBy(service::buy).isInstanceOf(LockTimeoutException.class);
-                } else {
-                    assertThat(service.buy()).isEqualTo("busy");
-                }
+                assertThat(service.buy()).isEqualTo("busy");
             }
         }
     }

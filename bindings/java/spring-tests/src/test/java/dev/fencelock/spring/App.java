@@ -21,14 +21,13 @@ import org.springframework.boot.builder.SpringApplicationBuilder;
 import org.springframework.boot.context.annotation.ImportCandidates;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.annotation.Configuration;
-import org.springframework.core.io.support.SpringFactoriesLoader;
 
 /** A Spring Boot application that only has the starter and the auto-configurations that you name. */
 final class App implements AutoCloseable {
     /** The major version of Spring Boot. */
     static final int BOOT = Integer.parseInt(SpringBootVersion.getVersion().split("\\.")[0]);
 
-    // Arguments for `with`. They match the names of all versions of Spring Boot.
+    // Arguments for `with`. They match the names of both versions of Spring Boot.
     static final String JDBC = "DataSource|DataSourceTransactionManager|JdbcTemplate";
     static final String JPA = "HibernateJpa";
     static final String MYBATIS = "Mybatis";
@@ -38,7 +37,8 @@ final class App implements AutoCloseable {
 
     private static final String ALWAYS =
             "Fencelock.*|Aop|PropertyPlaceholder|ConfigurationProperties|Transaction(ManagerCustomization)?";
-    private static final List<String> AUTO_CONFIGURATIONS = autoConfigurations();
+    private static final List<String> AUTO_CONFIGURATIONS =
+            ImportCandidates.load(AutoConfiguration.class, null).getCandidates();
 
     private static final Set<App> RUNNING = ConcurrentHashMap.newKeySet();
 
@@ -71,15 +71,6 @@ final class App implements AutoCloseable {
     App(Database database) {
         this();
         with(JDBC).set("spring.datasource.url=" + database.url, "fencelock.url=memory:" + database.name);
-    }
-
-    private static List<String> autoConfigurations() {
-        List<String> names = new ArrayList<>();
-        ImportCandidates.load(AutoConfiguration.class, null).forEach(names::add);
-        if (BOOT == 2) {
-            names.addAll(SpringFactoriesLoader.loadFactoryNames(EnableAutoConfiguration.class, null));
-        }
-        return names;
     }
 
     /** Adds auto-configurations. Each pattern matches simple names without "AutoConfiguration". */

@@ -18,9 +18,8 @@ import java.io.InputStream;
 import java.net.URL;
 import java.net.URLClassLoader;
 import java.nio.charset.StandardCharsets;
-import java.nio.file.Paths;
+import java.nio.file.Path;
 import java.util.ArrayList;
-import java.util.Arrays;
 import java.util.List;
 import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
@@ -79,9 +78,9 @@ class AutoConfigurationTest {
         List<URL> urls = new ArrayList<>();
         for (String file : System.getProperty("java.class.path").split(File.pathSeparator)) {
             if (BareApplication.NEEDED
-                    .matcher(Paths.get(file).getFileName().toString())
+                    .matcher(Path.of(file).getFileName().toString())
                     .lookingAt()) {
-                urls.add(Paths.get(file).toUri().toURL());
+                urls.add(Path.of(file).toUri().toURL());
             }
         }
         ClassLoader before = Thread.currentThread().getContextClassLoader();
@@ -259,7 +258,7 @@ class AutoConfigurationTest {
         String file = "/META-INF/spring-configuration-metadata.json";
         try (InputStream metadata = FencelockProperties.class.getResourceAsStream(file)) {
             String text = StreamUtils.copyToString(metadata, StandardCharsets.UTF_8);
-            for (String name : Arrays.asList("url", "timeout", "ttl", "jdbc.initialize-schema")) {
+            for (String name : List.of("url", "timeout", "ttl", "jdbc.initialize-schema")) {
                 assertTrue(text.contains("\"fencelock." + name + "\""), name);
             }
             assertTrue(text.contains("URL of the backend"), text);

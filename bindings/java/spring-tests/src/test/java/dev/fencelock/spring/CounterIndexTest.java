@@ -9,7 +9,6 @@ import com.mongodb.client.MongoDatabase;
 import java.io.IOException;
 import java.nio.file.Path;
 import java.util.ArrayList;
-import java.util.Collections;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArrayList;
@@ -57,7 +56,7 @@ class CounterIndexTest {
         Document index = Document.parse(command.group(2))
                 .append("key", Document.parse(command.group(1)))
                 .append("name", "key_1");
-        database.runCommand(new Document("createIndexes", "locks").append("indexes", Collections.singletonList(index)));
+        database.runCommand(new Document("createIndexes", "locks").append("indexes", List.of(index)));
     }
 
     @BeforeEach

@@ -110,7 +110,7 @@ class DataSourcesTest {
     static class Tracing implements BeanPostProcessor {
         @Override
         public Object postProcessAfterInitialization(Object bean, String name) {
-            return bean instanceof DataSource ? Checks.traced((DataSource) bean) : bean;
+            return bean instanceof DataSource source ? Checks.traced(source) : bean;
         }
     }
 
@@ -188,8 +188,9 @@ class DataSourcesTest {
             Shop shop = app.bean(Shop.class);
             DruidDataSource pool = app.bean(DruidDataSource.class);
             pool.getConnection().close();
-            assertThrows(DataAccessException.class, () -> app.bean(JdbcTemplate.class)
-                    .execute("SAVEPOINT a"));
+            assertThrows(
+                    DataAccessException.class,
+                    () -> app.bean(JdbcTemplate.class).execute("SAVEPOINT a"));
 
             shop.lockedWithoutTransaction(1, shop::sell);
             shop.locked(1, () -> shop.inNewTransaction(shop::sell));

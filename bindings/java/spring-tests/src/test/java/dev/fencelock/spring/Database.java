@@ -89,16 +89,12 @@ final class Database implements AutoCloseable {
         URI given = URI.create(serverUrl(kind));
         String path = database == null ? given.getPath() : "/" + database;
         String rest = "://" + given.getHost() + ":" + given.getPort() + path + "?user=" + given.getUserInfo();
-        switch (kind) {
-            case "mariadb":
-                return "jdbc:mariadb" + rest;
-            case "mysql":
-                return "jdbc:mysql" + rest + "&sslMode=DISABLED";
-            case "pgbouncer":
-                return "jdbc:postgresql" + rest + "&prepareThreshold=0";
-            default:
-                return "jdbc:postgresql" + rest;
-        }
+        return switch (kind) {
+            case "mariadb" -> "jdbc:mariadb" + rest;
+            case "mysql" -> "jdbc:mysql" + rest + "&sslMode=DISABLED";
+            case "pgbouncer" -> "jdbc:postgresql" + rest + "&prepareThreshold=0";
+            default -> "jdbc:postgresql" + rest;
+        };
     }
 
     private static JdbcTemplate connect(String url) {

@@ -9,7 +9,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.fencelock.jdbc.Fence;
 import java.nio.file.Files;
 import java.nio.file.Path;
-import java.util.Collections;
+import java.util.Set;
 import java.util.UUID;
 import javax.sql.DataSource;
 import org.junit.jupiter.api.Tag;
@@ -76,7 +76,7 @@ class FenceTableTest {
     @Test
     @Tag("slow")
     void theMigrationsComeFirstEvenIfTheyAreLazy(@TempDir Path folder) throws Exception {
-        Path script = Files.write(folder.resolve("schema.sql"), Collections.singleton(Fence.createTable("h2") + ";"));
+        Path script = Files.write(folder.resolve("schema.sql"), Set.of(Fence.createTable("h2") + ";"));
         App prepared =
                 new App().with(App.JDBC, "(Sql|DataSource)Initialization").beans(Shop.class);
         try (App app = prepared.set(LAZY, "spring.sql.init.schema-locations=" + script.toUri())

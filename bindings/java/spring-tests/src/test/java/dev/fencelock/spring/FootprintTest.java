@@ -12,7 +12,6 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.TreeMap;
-import java.util.stream.Collectors;
 import org.apache.ibatis.session.SqlSessionFactory;
 import org.hibernate.engine.spi.SessionFactoryImplementor;
 import org.hibernate.event.service.spi.EventListenerRegistry;
@@ -62,7 +61,7 @@ class FootprintTest {
         for (EventType<?> type : EventType.values()) {
             registry.getEventListenerGroup(type).listeners().forEach(hooks::add);
         }
-        return hooks.stream().map(hook -> hook.getClass().getName()).collect(Collectors.toList());
+        return hooks.stream().map(hook -> hook.getClass().getName()).toList();
     }
 
     /** Spring Cloud's refresh skips a Hikari pool by the name of its class. */

@@ -1,14 +1,13 @@
 package dev.fencelock.spring;
 
-import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 import static org.junit.jupiter.api.Assertions.fail;
 
 import java.io.BufferedReader;
 import java.io.File;
 import java.io.IOException;
-import java.io.InputStreamReader;
 import java.nio.charset.StandardCharsets;
-import java.nio.file.Paths;
+import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
@@ -18,19 +17,16 @@ final class Jvm implements AutoCloseable {
     final Process process;
 
     private final BufferedReader output;
-    private final String pid;
 
     /** Starts a program. The arguments are the JVM's options, the main class, and its arguments. */
     Jvm(List<String> classPath, String... arguments) throws IOException {
-        String java = Paths.get(System.getProperty("java.home"), "bin", "java").toString();
-        // Java 8 can't tell the id of a process, so the shell prints it.
-        List<String> command = new ArrayList<>(Arrays.asList("sh", "-c", "echo $$; exec \"$@\"", "sh", java));
-        command.addAll(Arrays.asList("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"));
-        command.addAll(Arrays.asList("-cp", String.join(File.pathSeparator, classPath)));
+        String java = Path.of(System.getProperty("java.home"), "bin", "java").toString();
+        List<String> command = new ArrayList<>(List.of(java, "--enable-native-access=ALL-UNNAMED"));
+        command.addAll(List.of("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"));
+        command.addAll(List.of("-cp", String.join(File.pathSeparator, classPath)));
         command.addAll(Arrays.asList(arguments));
         process = new ProcessBuilder(command).redirectErrorStream(true).start();
-        output = new BufferedReader(new InputStreamReader(process.getInputStream(), StandardCharsets.UTF_8));
-        pid = output.readLine();
+        output = process.inputReader(StandardCharsets.UTF_8);
     }
 
     /** Returns the class path of the tests. */
@@ -52,8 +48,8 @@ final class Jvm implements AutoCloseable {
     }
 
     /** Sends SIGTERM. Unlike {@link Process#destroy}, this leaves the pipes open. */
-    void terminate() throws Exception {
-        assertEquals(0, new ProcessBuilder("sh", "-c", "kill " + pid).start().waitFor());
+    void terminate() {
+        assertTrue(process.toHandle().destroy());
     }
 
     @Override

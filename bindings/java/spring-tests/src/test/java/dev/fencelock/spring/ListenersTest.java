@@ -146,8 +146,10 @@ class ListenersTest {
             shop.lockedWithoutTransaction(1, () -> shop.inNewTransaction(access::sell));
             return database.stock();
         };
-        inListeners(access.app(), true, () -> assertThat(shop.transactional(service))
-                .isEqualTo(99));
+        inListeners(
+                access.app(),
+                true,
+                () -> assertThat(shop.transactional(service)).isEqualTo(99));
     }
 
     @Test

@@ -49,7 +49,6 @@ class Lock4jTest {
     private final Jobs oldJobs = before.bean(Jobs.class);
     private final Jobs newJobs = after.bean(Jobs.class);
 
-    /** Public, because on Java 8 its proxy belongs to the class loader of the page. */
     public static class Jobs {
         @Lock4j(name = "job", keys = "#id", acquireTimeout = 20_000)
         public <T> T run(String id, Callable<T> body) throws Exception {
@@ -95,7 +94,6 @@ class Lock4jTest {
     static void start(@TempDir Path folder) throws IOException {
         String page = Release.page("lock4j.md");
         release = new Release(folder, page);
-        // Both need the same class loader, or Spring 5 would define lock4j's proxy class twice.
         before = release.start(app(), "lock4j.primary-executor=" + RedisTemplateLockExecutor.class.getName());
         after = release.start(app());
     }
@@ -105,7 +103,7 @@ class Lock4jTest {
                 .with(App.REDIS, "Lock", "RedisTemplateLock")
                 .beans(Jobs.class)
                 .withoutUrl(Database.serverUrl("redis") + "?fl.prefix=")
-                .set((App.BOOT == 2 ? "spring.redis.url=" : "spring.data.redis.url=") + Database.serverUrl("redis"));
+                .set("spring.data.redis.url=" + Database.serverUrl("redis"));
     }
 
     @AfterAll
@@ -228,7 +226,6 @@ class Lock4jTest {
         });
     }
 
-    /** Uses the template, because on Spring 5 lock4j's interceptor can't find that bean in a closed context. */
     @Test
     void g13AShutdownLeavesRunningWorkItsLock() {
         App app = release.start(app());

@@ -41,7 +41,7 @@ class LockRegistryPageTest {
         App app = new App()
                 .with(App.REDIS)
                 .beans(OwnRegistry.class)
-                .set(prefix, (App.BOOT == 2 ? "spring.redis.url=" : "spring.data.redis.url=") + url)
+                .set(prefix, "spring.data.redis.url=" + url)
                 .withoutUrl(url);
         apps.add(app);
         return app.start();
@@ -91,7 +91,8 @@ class LockRegistryPageTest {
     void eachServiceWithItsOwnPrefixGetsALeader() throws IOException {
         campaign(start(prefixFor(registryKey + "-billing")).bean(LockRegistry.class));
         campaign(start(prefixFor(registryKey + "-shipping")).bean(LockRegistry.class));
-        Race.await("both leaders", () -> candidates.stream()
-                .allMatch(it -> it.getContext().isLeader()));
+        Race.await(
+                "both leaders",
+                () -> candidates.stream().allMatch(it -> it.getContext().isLeader()));
     }
 }

@@ -7,7 +7,7 @@ import dev.fencelock.InvalidArgumentException;
 import dev.fencelock.LockOptions;
 import dev.fencelock.NamedLock;
 import dev.fencelock.RustLock;
-import java.util.Arrays;
+import java.util.List;
 import java.util.function.Supplier;
 import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.AfterEach;
@@ -109,7 +109,7 @@ class LockedLimitTest {
 
     @Test
     void aBadValueFailsTheCall() {
-        for (Object bad : new Object[] {0, -1, 1_000_001, (1L << 32) + 2, 2.5, "many", "", null, Arrays.asList(2)}) {
+        for (Object bad : new Object[] {0, -1, 1_000_001, (1L << 32) + 2, 2.5, "many", "", null, List.of(2)}) {
             Checks.fails(
                     InvalidArgumentException.class,
                     () -> exports.runWithin(bad, () -> fail("the method ran")),

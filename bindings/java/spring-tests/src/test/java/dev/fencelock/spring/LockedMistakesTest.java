@@ -193,6 +193,11 @@ class LockedMistakesTest {
         public void warmUp() {}
 
         @Locked("a")
+        @javax.annotation.PreDestroy
+        @Reports("lifecycle method")
+        public void coolDown() {}
+
+        @Locked("a")
         @Override
         @Reports("lifecycle method")
         public void afterPropertiesSet() {}
@@ -304,7 +309,7 @@ class LockedMistakesTest {
         List<String> lines = Arrays.stream(report.split("(?m)^@Locked on "))
                 .filter(paragraph -> paragraph.startsWith(LockedMethod.describe(method)))
                 .flatMap(paragraph -> Arrays.stream(paragraph.split("\n  - ")).skip(1))
-                .collect(Collectors.toList());
+                .toList();
         Reports reports = method.getAnnotation(Reports.class);
         String[] expected = reports == null ? new String[0] : reports.value();
         assertThat(lines).hasSameSizeAs(expected);

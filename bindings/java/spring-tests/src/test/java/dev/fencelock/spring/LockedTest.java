@@ -20,8 +20,6 @@ import dev.fencelock.jdbc.Fence;
 import java.sql.SQLException;
 import java.time.Duration;
 import java.util.ArrayList;
-import java.util.Arrays;
-import java.util.Collections;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
@@ -133,7 +131,7 @@ class LockedTest {
             return shop.sell();
         });
         assertEquals(100, stock);
-        assertEquals(Arrays.asList("commit, free: false", "callback, free: false"), events);
+        assertEquals(List.of("commit, free: false", "callback, free: false"), events);
         assertTrue(isFree());
     }
 
@@ -336,11 +334,13 @@ class LockedTest {
         use(kind, prepare(kind).beans(ObservedManager.class).start());
         DataSource source = database.source();
         List<Integer> bodies = new ArrayList<>();
-        Race race =
-                Race.run(app, () -> false, () -> shop.locked(1, () -> bodies.add(shop.sell())), () -> other.lock(NAME)
-                        .inTransaction(source, connection -> "a newer holder"));
+        Race race = Race.run(
+                app,
+                () -> false,
+                () -> shop.locked(1, () -> bodies.add(shop.sell())),
+                () -> other.lock(NAME).inTransaction(source, connection -> "a newer holder"));
         assertEquals("A: ok; B: ok", race.toString());
-        assertEquals(Collections.singletonList(100), bodies);
+        assertEquals(List.of(100), bodies);
         assertEquals(99, shop.stock());
     }
 

@@ -13,7 +13,7 @@ import java.lang.reflect.InvocationHandler;
 import java.lang.reflect.Proxy;
 import java.sql.Connection;
 import java.sql.DatabaseMetaData;
-import java.util.Collections;
+import java.util.Map;
 import java.util.concurrent.Callable;
 import java.util.concurrent.Executors;
 import javax.sql.DataSource;
@@ -259,7 +259,7 @@ class ManagersTest {
     static class Router extends AbstractRoutingDataSource {
         Router(DataSource usual, String key, DataSource other) {
             setDefaultTargetDataSource(usual);
-            setTargetDataSources(Collections.singletonMap(key, other));
+            setTargetDataSources(Map.of(key, other));
             afterPropertiesSet();
         }
 

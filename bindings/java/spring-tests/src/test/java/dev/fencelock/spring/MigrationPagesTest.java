@@ -250,7 +250,7 @@ class MigrationPagesTest {
             return new App(database)
                     .with(App.REDIS)
                     .beans(PausingJdbcTemplate.class)
-                    .set((App.BOOT == 2 ? "spring.redis.url=" : "spring.data.redis.url=") + url)
+                    .set("spring.data.redis.url=" + url)
                     .withoutUrl(url + "?fl.prefix=" + id + ":");
         }
 
@@ -465,7 +465,7 @@ class MigrationPagesTest {
             List<Object> results = new CopyOnWriteArrayList<>();
             Race race = Race.run(paused, () -> false, into(results, paused), into(results, impatient));
             assertInstanceOf(LockTimeoutException.class, race.b);
-            assertEquals(Collections.singletonList(true), results, race.toString());
+            assertEquals(List.of(true), results, race.toString());
             assertEquals(0, stock(shop));
         }
 
@@ -558,7 +558,7 @@ class MigrationPagesTest {
             Executable twoOrders = () -> Collections.addAll(results, serve(new2), serve(new2));
             Race race = Race.run(this::expire, () -> false, into(results, new1), twoOrders);
             assertInstanceOf(LockLostException.class, race.a);
-            assertEquals(Arrays.asList("ORDER-1", "ORDER-2"), results, race.toString());
+            assertEquals(List.of("ORDER-1", "ORDER-2"), results, race.toString());
             assertEquals(1, database.number("SELECT number FROM last_order"));
         }
 
@@ -572,7 +572,7 @@ class MigrationPagesTest {
             App next = fenced.start(app());
             List<Object> results = new CopyOnWriteArrayList<>();
             Race race = Race.run(this::expire, database::hasWaiter, into(results, paused), into(results, next));
-            assertEquals(new HashSet<>(Arrays.asList("ORDER-1", "ORDER-2")), new HashSet<>(results), race.toString());
+            assertEquals(new HashSet<>(List.of("ORDER-1", "ORDER-2")), new HashSet<>(results), race.toString());
         }
     }
 }

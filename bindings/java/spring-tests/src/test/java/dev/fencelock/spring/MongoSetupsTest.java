@@ -10,7 +10,7 @@ import com.mongodb.client.MongoDatabase;
 import dev.fencelock.UnsupportedException;
 import dev.fencelock.spring.MongoTest.Service;
 import java.util.Collection;
-import java.util.Collections;
+import java.util.List;
 import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.BeforeEach;
@@ -42,7 +42,7 @@ class MongoSetupsTest {
 
         @Override
         protected Collection<String> getMappingBasePackages() {
-            return Collections.emptyList();
+            return List.of();
         }
     }
 

@@ -12,8 +12,7 @@ import dev.fencelock.LockInfo;
 import dev.fencelock.LockLostException;
 import dev.fencelock.UnfencedException;
 import dev.fencelock.spring.MongoShop.Commands;
-import java.util.Arrays;
-import java.util.Collections;
+import java.util.List;
 import java.util.concurrent.atomic.AtomicInteger;
 import org.bson.BsonDocument;
 import org.bson.Document;
@@ -136,7 +135,7 @@ class MongoTest {
 
     /** Aborts the transaction of a session, as the server does after a minute. */
     private void abortOnTheServer(BsonDocument session) {
-        Document kill = new Document("killSessions", Collections.singletonList(session));
+        Document kill = new Document("killSessions", List.of(session));
         shop.client.getDatabase("admin").runCommand(kill);
     }
 
@@ -213,7 +212,7 @@ class MongoTest {
             service.bare(this::buy);
             assertEquals(LockInfo.State.HELD, app.other().inspect(Race.NAME).state());
         });
-        assertEquals(Arrays.asList("find", "update", "insert", "commitTransaction"), commands.names);
+        assertEquals(List.of("find", "update", "insert", "commitTransaction"), commands.names);
     }
 
     @Test
@@ -289,7 +288,7 @@ class MongoTest {
             buy();
             status.setRollbackOnly();
         });
-        assertEquals(Arrays.asList("find", "update", "insert", "abortTransaction"), commands.names);
+        assertEquals(List.of("find", "update", "insert", "abortTransaction"), commands.names);
         assertEquals(1, shop.stock());
     }
 

@@ -113,10 +113,12 @@ class OpenTransactionsTest {
     private void start(String kind, String... settings) {
         database = SHARED_DATABASES.computeIfAbsent(kind, Database::new);
         database.reset(100);
-        app = SHARED_APPS.computeIfAbsent(kind + Arrays.toString(settings), key -> new App(database)
-                .beans(Shop.class, Steps.class)
-                .set(settings)
-                .start());
+        app = SHARED_APPS.computeIfAbsent(
+                kind + Arrays.toString(settings),
+                key -> new App(database)
+                        .beans(Shop.class, Steps.class)
+                        .set(settings)
+                        .start());
         shop = app.bean(Shop.class);
         steps = app.bean(Steps.class);
     }
@@ -415,7 +417,7 @@ class OpenTransactionsTest {
             stored.add(database.sold());
         };
         shop.transactional(() -> publish(event));
-        assertEquals(Arrays.asList(1, 2), stored);
+        assertEquals(List.of(1, 2), stored);
     }
 
     @Test

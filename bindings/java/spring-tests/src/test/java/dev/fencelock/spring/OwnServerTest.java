@@ -13,7 +13,7 @@ import dev.fencelock.Fencelock;
 import dev.fencelock.RustLock;
 import java.net.URI;
 import java.nio.file.Path;
-import java.util.Collections;
+import java.util.List;
 import java.util.UUID;
 import java.util.stream.IntStream;
 import org.bson.Document;
@@ -34,7 +34,7 @@ import redis.clients.jedis.Jedis;
 @Tag("slow")
 class OwnServerTest {
     private static final String PASSWORD = "p@ss/ w+*%&?#";
-    private static final String REDIS = App.BOOT == 2 ? "spring.redis." : "spring.data.redis.";
+    private static final String REDIS = "spring.data.redis.";
     private static final String MONGODB = App.BOOT == 4 ? "spring.mongodb." : "spring.data.mongodb.";
 
     @TempDir
@@ -180,7 +180,7 @@ class OwnServerTest {
         String password = PASSWORD.replace(" ", "");
         try (MongoClient admin = MongoClients.create(url)) {
             Document user = new Document("createUser", "sh@p").append("pwd", password);
-            admin.getDatabase(database).runCommand(user.append("roles", Collections.emptyList()));
+            admin.getDatabase(database).runCommand(user.append("roles", List.of()));
             String[] settings = {"host=127.0.0.1", "port=" + URI.create(url).getPort(), "database=" + database};
             App app = app("Mongo", MONGODB, settings);
             app.set(MONGODB + "username=sh@p", MONGODB + "password=" + password);
@@ -189,8 +189,9 @@ class OwnServerTest {
             // This server accepts clients without credentials, so only a wrong password shows that they are sent.
             app = app("Mongo", MONGODB, settings).set(MONGODB + "username=sh@p", MONGODB + "password=wrong");
             try (App wrong = app.start()) {
-                assertThrows(AuthFailedException.class, () -> wrong.bean(Fencelock.class)
-                        .inspect("a"));
+                assertThrows(
+                        AuthFailedException.class,
+                        () -> wrong.bean(Fencelock.class).inspect("a"));
             }
             admin.getDatabase(database).runCommand(new Document("dropUser", "sh@p"));
         }

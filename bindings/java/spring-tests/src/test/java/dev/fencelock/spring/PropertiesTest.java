@@ -13,7 +13,6 @@ import java.net.URI;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
-import java.nio.file.Paths;
 import java.util.Arrays;
 import java.util.HashMap;
 import java.util.Map;
@@ -51,7 +50,7 @@ class PropertiesTest {
 
     private static App onOwnRedis(App app) {
         URI server = URI.create(Database.serverUrl("redis"));
-        String redis = App.BOOT == 2 ? "spring.redis." : "spring.data.redis.";
+        String redis = "spring.data.redis.";
         return app.with(App.REDIS)
                 .set("fencelock.url", redis + "host=" + server.getHost(), redis + "port=" + server.getPort());
     }
@@ -173,7 +172,7 @@ class PropertiesTest {
     @Test
     @ExtendWith(OutputCaptureExtension.class)
     void anUnresolvedPlaceholderInSpringBootsServerStopsTheStart(CapturedOutput output) {
-        String redis = App.BOOT == 2 ? "spring.redis." : "spring.data.redis.";
+        String redis = "spring.data.redis.";
         App app = onOwnRedis(new App()).set(redis + "host=${STAGE}", redis + "password=s3cret");
         assertFailsWithoutPassword(
                 app, output, "Spring Boot's properties", redis + "host has an unresolved placeholder");
@@ -182,7 +181,7 @@ class PropertiesTest {
     @Test
     @ExtendWith(OutputCaptureExtension.class)
     void theReportOfAnUncertainServerBlamesNoValue(CapturedOutput output) {
-        String redis = App.BOOT == 2 ? "spring.redis." : "spring.data.redis.";
+        String redis = "spring.data.redis.";
         App app = onOwnRedis(new App()).with("Mongo").set(redis + "password=s3cret");
         assertFailsWithoutPassword(app, output, "beans for both Redis and MongoDB", "Set fencelock.url");
         assertThat(output.getAll()).doesNotContain("Invalid value");
@@ -304,7 +303,7 @@ class PropertiesTest {
             String text = StreamUtils.copyToString(metadata, StandardCharsets.UTF_8);
             names = find("\"name\": \"(fencelock\\.(?!jdbc\")[^\"]*)", text);
         }
-        String rows = Files.readAllLines(Paths.get("../../../core/docs/spring.md")).stream()
+        String rows = Files.readAllLines(Path.of("../../../core/docs/spring.md")).stream()
                 .filter(line -> line.startsWith("| `fencelock."))
                 .reduce("", (all, row) -> all + row.split("\\|")[1]);
         assertThat(find("`(.*?)`", rows)).isEqualTo(names).contains("fencelock.collection");

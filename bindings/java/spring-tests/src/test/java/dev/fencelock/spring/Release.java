@@ -9,9 +9,7 @@ import java.net.URL;
 import java.net.URLClassLoader;
 import java.nio.file.Files;
 import java.nio.file.Path;
-import java.nio.file.Paths;
 import java.util.ArrayList;
-import java.util.Arrays;
 import java.util.Collections;
 import java.util.List;
 import java.util.regex.Matcher;
@@ -61,23 +59,20 @@ final class Release implements AutoCloseable {
     private final URLClassLoader loader;
 
     /**
-     * Compiles the blocks of a text for Java 8. Each block is one bean, and the first one with a name
+     * Compiles the blocks of a text. Each block is one bean, and the first one with a name
      * hides later ones.
      */
     Release(Path parent, String text) throws IOException {
         Path folder = Files.createTempDirectory(parent, "release");
-        List<String> command = new ArrayList<>(Arrays.asList("-parameters", "-proc:none", "-nowarn"));
+        List<String> command = new ArrayList<>(List.of("-parameters", "-proc:none", "-nowarn"));
         Collections.addAll(command, "-cp", System.getProperty("java.class.path"), "-d", folder.toString());
-        if (!System.getProperty("java.specification.version").equals("1.8")) {
-            Collections.addAll(command, "--release", "8", "-Xlint:-options");
-        }
         for (String code : blocks(text, "java")) {
             Matcher name = CLASS.matcher(code);
             assertTrue(name.find(), code);
             if (!classes.contains(name.group(1))) {
                 classes.add(name.group(1));
                 Path file = folder.resolve(name.group(1) + ".java");
-                command.add(Files.write(file, (IMPORTS + code).getBytes(UTF_8)).toString());
+                command.add(Files.writeString(file, IMPORTS + code).toString());
             }
         }
         assertEquals(0, ToolProvider.getSystemJavaCompiler().run(null, null, null, command.toArray(new String[0])));
@@ -87,12 +82,12 @@ final class Release implements AutoCloseable {
         YamlPropertiesFactoryBean yaml = new YamlPropertiesFactoryBean();
         yaml.setResources(
                 new ByteArrayResource(String.join("", blocks(text, "yaml")).getBytes(UTF_8)));
-        settings = yaml.getObject().entrySet().stream().map(Object::toString).collect(Collectors.toList());
+        settings = yaml.getObject().entrySet().stream().map(Object::toString).toList();
     }
 
     /** Returns a page on migration. */
     static String page(String file) throws IOException {
-        return new String(Files.readAllBytes(Paths.get("../../../core/docs/migrate", file)), UTF_8);
+        return Files.readString(Path.of("../../../core/docs/migrate", file));
     }
 
     /** Returns the text below a heading, in one part of a page on migration, with any old lock that it links to. */
@@ -107,7 +102,7 @@ final class Release implements AutoCloseable {
         if (!link.find()) {
             return text;
         }
-        return text + "\n```java\n" + new String(Files.readAllBytes(Paths.get(link.group())), UTF_8) + "```\n";
+        return text + "\n```java\n" + Files.readString(Path.of(link.group())) + "```\n";
     }
 
     /** Replaces a part, which the text must have. */

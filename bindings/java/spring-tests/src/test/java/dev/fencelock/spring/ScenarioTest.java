@@ -26,8 +26,7 @@ import org.springframework.transaction.interceptor.TransactionInterceptor;
 /** Runs the seven scenarios on each library and database. A and B want the last unit. */
 class ScenarioTest {
     private static final String SOLD_ONCE = "sold once";
-    private static final List<String> SQL_DATABASES =
-            Arrays.asList("postgresql", "pgbouncer", "mariadb", "mysql", "h2");
+    private static final List<String> SQL_DATABASES = List.of("postgresql", "pgbouncer", "mariadb", "mysql", "h2");
     private static final List<String> SCENARIOS = Arrays.asList(
             "Overtaken before the fence",
             "Paused after the read",
@@ -108,24 +107,19 @@ class ScenarioTest {
     private Buyer buyer;
 
     private static Target open(String library, String kind) {
-        switch (library) {
-            case "JdbcTemplate":
-                return new SqlTarget.Jdbc().start(kind);
-            case "JPA":
-                return new SqlTarget.Jpa().start(kind);
-            case "MyBatis":
-                return new SqlTarget.MyBatis().start(kind);
-            case "MongoTemplate":
-                return new MongoTarget();
-            default:
-                return fail("unknown target: " + library);
-        }
+        return switch (library) {
+            case "JdbcTemplate" -> new SqlTarget.Jdbc().start(kind);
+            case "JPA" -> new SqlTarget.Jpa().start(kind);
+            case "MyBatis" -> new SqlTarget.MyBatis().start(kind);
+            case "MongoTemplate" -> new MongoTarget();
+            default -> fail("unknown target: " + library);
+        };
     }
 
     static List<Arguments> cells() {
         List<Arguments> cells = new ArrayList<>();
-        for (String library : Arrays.asList("JdbcTemplate", "JPA", "MyBatis", "MongoTemplate")) {
-            for (String kind : library.equals("MongoTemplate") ? Arrays.asList("mongodb") : SQL_DATABASES) {
+        for (String library : List.of("JdbcTemplate", "JPA", "MyBatis", "MongoTemplate")) {
+            for (String kind : library.equals("MongoTemplate") ? List.of("mongodb") : SQL_DATABASES) {
                 if (!Database.QUICK || kind.equals("postgresql")) {
                     SCENARIOS.forEach(scenario -> cells.add(Arguments.of(library, kind, scenario)));
                 }
@@ -136,23 +130,19 @@ class ScenarioTest {
 
     /** The unit is sold once without an error, apart from these cases. */
     private static String expected(String library, String kind, String scenario) {
-        switch (scenario) {
-            case "Commit inside":
-                // MongoDB itself rejects the next operation.
-                String rejected = App.BOOT == 2 ? "MongoTransactionException" : "ClientSessionException";
-                return kind.equals("mongodb") ? rejected : "UNFENCED";
-            case "Caught failure inside":
+        return switch (scenario) {
+            // MongoDB itself rejects the next operation.
+            case "Commit inside" -> kind.equals("mongodb") ? "ClientSessionException" : "UNFENCED";
+            case "Caught failure inside" -> {
                 if (kind.matches("postgresql|pgbouncer|mongodb")) {
-                    return "UNFENCED";
+                    yield "UNFENCED";
                 }
-                return library.equals("JPA") ? "UnexpectedRollbackException" : SOLD_ONCE;
-            case "Open transaction":
-                return kind.matches("mariadb|mysql|mongodb") ? "INVALID_ARGUMENT" : SOLD_ONCE;
-            case "Frozen holder":
-                return "TIMEOUT";
-            default:
-                return SOLD_ONCE;
-        }
+                yield library.equals("JPA") ? "UnexpectedRollbackException" : SOLD_ONCE;
+            }
+            case "Open transaction" -> kind.matches("mariadb|mysql|mongodb") ? "INVALID_ARGUMENT" : SOLD_ONCE;
+            case "Frozen holder" -> "TIMEOUT";
+            default -> SOLD_ONCE;
+        };
     }
 
     @AfterAll
@@ -203,24 +193,16 @@ class ScenarioTest {
 
     /** Returns the scenario's error, or null. */
     private Throwable run(String scenario) {
-        switch (scenario) {
-            case "Overtaken before the fence":
-                return overtakenBeforeTheFence();
-            case "Paused after the read":
-                return race(locked(this::buy));
-            case "Commit inside":
-                return race(locked(this::commitAndBuy));
-            case "Caught failure inside":
-                return Race.errorOf(locked(this::buyAndCatchFailure));
-            case "Open transaction":
-                return race(() -> count(buyer.transactional(this::readAndLock)));
-            case "Two names":
-                return race(() -> count(buyer.lockedAll(Arrays.asList(2L, 1L), this::buy)));
-            case "Frozen holder":
-                return frozenHolder();
-            default:
-                return fail("unknown scenario: " + scenario);
-        }
+        return switch (scenario) {
+            case "Overtaken before the fence" -> overtakenBeforeTheFence();
+            case "Paused after the read" -> race(locked(this::buy));
+            case "Commit inside" -> race(locked(this::commitAndBuy));
+            case "Caught failure inside" -> Race.errorOf(locked(this::buyAndCatchFailure));
+            case "Open transaction" -> race(() -> count(buyer.transactional(this::readAndLock)));
+            case "Two names" -> race(() -> count(buyer.lockedAll(List.of(2L, 1L), this::buy)));
+            case "Frozen holder" -> frozenHolder();
+            default -> fail("unknown scenario: " + scenario);
+        };
     }
 
     /** Pauses A in an advice between the lock and the transaction. */

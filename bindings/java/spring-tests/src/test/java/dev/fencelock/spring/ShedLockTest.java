@@ -13,7 +13,7 @@ import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 
-/** Runs ShedLock's own tests for lock providers. They need Java 17, so the profile boot2 leaves them out. */
+/** Runs ShedLock's own tests for lock providers. */
 @Tag("slow")
 class ShedLockTest extends AbstractExtensibleLockProviderIntegrationTest {
     private static final Fencelock CLIENT =

@@ -13,8 +13,6 @@ import java.util.function.Supplier;
 import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.function.Executable;
-import org.junit.jupiter.params.ParameterizedTest;
-import org.junit.jupiter.params.provider.CsvSource;
 import org.springframework.boot.autoconfigure.ImportAutoConfiguration;
 import org.springframework.boot.builder.SpringApplicationBuilder;
 import org.springframework.context.ConfigurableApplicationContext;
@@ -44,8 +42,9 @@ class StarterGuardTest {
 
     private static void assertLocks(ConfigurableApplicationContext context) {
         Fencelock client = context.getBean(Fencelock.class);
-        assertEquals(State.HELD, context.getBean(Service.class).run(() -> client.inspect("job")
-                .state()));
+        assertEquals(
+                State.HELD,
+                context.getBean(Service.class).run(() -> client.inspect("job").state()));
     }
 
     private static void assertRejected(Executable start) {
@@ -100,17 +99,15 @@ class StarterGuardTest {
         return files;
     }
 
-    @ParameterizedTest
+    @Test
     @Tag("slow")
-    @CsvSource({"2.6.15, HELD", "2.5.15, needs Spring Boot 2.6.4 or later"})
-    void anOlderSpringBootLocksOrStops(String version, String outcome) throws Exception {
-        assumeTrue(App.BOOT == 2, "only this profile has the older jars");
+    void anOlderSpringBootStops() throws Exception {
+        assumeTrue(App.BOOT == 3, "only this profile has the older jars");
         List<String> files = bareClassPath();
         files.removeIf(file -> new File(file).getName().startsWith("spring-boot-"));
-        files.add("target/boot2/older/spring-boot-" + version + ".jar");
-        files.add("target/boot2/older/spring-boot-autoconfigure-" + version + ".jar");
+        files.add("target/boot3/older/*");
         try (Jvm jvm = new Jvm(files, BareApplication.class.getName())) {
-            jvm.awaitLine(outcome);
+            jvm.awaitLine("needs Spring Boot 3.5 or later, and this is 3.4.");
         }
     }
 

@@ -5,10 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.fencelock.Fencelock;
 import java.nio.file.Path;
-import java.nio.file.Paths;
-import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.condition.EnabledIfSystemProperty;
 import org.springframework.boot.SpringBootVersion;
 
 /** Checks that a run tests the versions that its report names. */
@@ -22,17 +19,9 @@ class VersionsTest {
     @Test
     void fencelockComesFromThisCheckout() throws Exception {
         for (Class<?> type : new Class<?>[] {Fencelock.class, Locked.class}) {
-            Path file = Paths.get(
+            Path file = Path.of(
                     type.getProtectionDomain().getCodeSource().getLocation().toURI());
-            assertTrue(file.toRealPath().startsWith(Paths.get("..").toRealPath()), file.toString());
+            assertTrue(file.toRealPath().startsWith(Path.of("..").toRealPath()), file.toString());
         }
-    }
-
-    @Test
-    @Tag("slow")
-    @EnabledIfSystemProperty(named = "expected.java", matches = ".+")
-    void javaHasTheRequestedVersion() {
-        String version = System.getProperty("java.specification.version");
-        assertEquals(System.getProperty("expected.java"), version.replace("1.8", "8"));
     }
 }

@@ -2,7 +2,6 @@ package dev.fencelock.spring;
 
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
-import static org.junit.jupiter.api.Assumptions.assumeTrue;
 
 import dev.fencelock.Fencelock;
 import dev.fencelock.LockInfo.State;
@@ -285,17 +284,16 @@ class WebFluxTest {
 
     @Test
     void theWorkIsBuiltWithThePropagatedThreadLocals() throws Exception {
-        assumeTrue(App.BOOT > 2, "the Reactor of Spring Boot 2 has no automatic propagation");
         ThreadLocal<String> tenant = new ThreadLocal<>();
         ContextRegistry.getInstance().registerThreadLocalAccessor("tenant", tenant);
-        Hooks.class.getMethod("enableAutomaticContextPropagation").invoke(null);
+        Hooks.enableAutomaticContextPropagation();
         try {
             Mono<Boolean> sale = sell(token -> Mono.just("acme".equals(tenant.get())));
             assertThat(sale.contextWrite(context -> context.put("tenant", "acme"))
                             .block())
                     .isTrue();
         } finally {
-            Hooks.class.getMethod("disableAutomaticContextPropagation").invoke(null);
+            Hooks.disableAutomaticContextPropagation();
             ContextRegistry.getInstance().removeThreadLocalAccessor("tenant");
         }
     }

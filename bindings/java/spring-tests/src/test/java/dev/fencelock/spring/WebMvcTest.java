@@ -30,7 +30,6 @@ import org.junit.jupiter.api.extension.ExtendWith;
 import org.springframework.aop.framework.ProxyFactory;
 import org.springframework.beans.factory.annotation.Autowired;
 import org.springframework.beans.factory.annotation.Value;
-import org.springframework.boot.SpringBootVersion;
 import org.springframework.boot.test.system.CapturedOutput;
 import org.springframework.boot.test.system.OutputCaptureExtension;
 import org.springframework.context.annotation.Bean;
@@ -42,7 +41,7 @@ import org.springframework.web.bind.annotation.RequestParam;
 import org.springframework.web.bind.annotation.RestController;
 
 /**
- * Checks the replies of a real Tomcat. Spring Boot 3.5 and 4.1 take a root cause that says "broken pipe" or
+ * Checks the replies of a real Tomcat. Spring Boot 3.5 and 4 take a root cause that says "broken pipe" or
  * "connection reset by peer" for a client that has left, and reply with an empty 200.
  */
 @ExtendWith(OutputCaptureExtension.class)
@@ -197,15 +196,13 @@ class WebMvcTest {
         }
     }
 
-    /** Spring Boot 3.5.0 to 3.5.10 also take a database's broken connection for a client that has left. */
     @Test
     void aFenceOnABrokenConnectionFailsTheRequestLikeAnyOtherStatement() throws IOException {
         try (Database database = new Database("h2")) {
             app.with(App.JDBC).set("spring.datasource.url=" + database.url, "logging.level.root=off");
             app.beans(Sales.class).start();
-            boolean hidesTheError = SpringBootVersion.getVersion().matches("3\\.5\\.(\\d|10)");
-            assertThat(status("/plain", "order")).isEqualTo(hidesTheError ? 200 : 500);
-            assertThat(status("/fenced", "order")).isEqualTo(status("/plain", "order"));
+            assertThat(status("/plain", "order")).isEqualTo(500);
+            assertThat(status("/fenced", "order")).isEqualTo(500);
         }
     }
 

@@ -5,7 +5,6 @@ import dev.fencelock.Fencelock;
 import dev.fencelock.Internals;
 import dev.fencelock.InvalidArgumentException;
 import java.util.ArrayList;
-import java.util.Arrays;
 import java.util.List;
 import org.apache.commons.logging.LogFactory;
 import org.springframework.beans.factory.BeanFactoryUtils;
@@ -125,14 +124,14 @@ final class ClientFactory {
         checkAutoConfigured(redisBeans("LettuceClientConfigurationBuilderCustomizer"));
         checkAutoConfigured(redisBeans("JedisClientConfigurationBuilderCustomizer"));
         ServerUrl server = properties(redisBeans("RedisProperties"));
-        if (definingClass(factories.get(0)).startsWith("org.redisson.")) {
+        if (definingClass(factories.getFirst()).startsWith("org.redisson.")) {
             checkAutoConfigured(beans("org.redisson.api.RedissonClient"));
             checkAutoConfigured(beans("org.redisson.spring.starter.RedissonAutoConfigurationCustomizer"));
             properties(beans("org.redisson.spring.starter.RedissonProperties")).reject("file", "config");
             // Only some versions of Redisson read the URL.
             server.reject("url");
         }
-        return server.redis(context.getBean(factories.get(0)));
+        return server.redis(context.getBean(factories.getFirst()));
     }
 
     private String mongoDbUrl(List<String> clients) {
@@ -141,10 +140,7 @@ final class ClientFactory {
         checkAutoConfigured(mongoDbBeans("MongoConnectionDetails"));
         checkAutoConfigured(mongoDbBeans("MongoClientSettingsBuilderCustomizer"));
         // An embedded server only chooses its port when the client is created.
-        context.getBean(clients.get(0));
-        if (context.getEnvironment().containsProperty("local.mongo.port")) {
-            throw new InvalidArgumentException("local.mongo.port is set");
-        }
+        context.getBean(clients.getFirst());
         return properties(mongoDbBeans("MongoProperties")).mongoDb();
     }
 
@@ -152,7 +148,7 @@ final class ClientFactory {
         if (names.size() != 1) {
             throw new InvalidArgumentException("its properties must be in one bean, but are in " + names);
         }
-        return new ServerUrl(context.getBean(names.get(0)));
+        return new ServerUrl(context.getBean(names.getFirst()));
     }
 
     private void checkAutoConfigured(List<String> names) {
@@ -168,10 +164,10 @@ final class ClientFactory {
         ConfigurableListableBeanFactory beans =
                 (ConfigurableListableBeanFactory) context.getAutowireCapableBeanFactory();
         Object definition = beans.containsBeanDefinition(name) ? beans.getBeanDefinition(name) : null;
-        if (!(definition instanceof AnnotatedBeanDefinition)) {
+        if (!(definition instanceof AnnotatedBeanDefinition annotated)) {
             return "";
         }
-        MethodMetadata method = ((AnnotatedBeanDefinition) definition).getFactoryMethodMetadata();
+        MethodMetadata method = annotated.getFactoryMethodMetadata();
         return method == null ? "" : method.getDeclaringClassName();
     }
 
@@ -194,7 +190,7 @@ final class ClientFactory {
         for (String type : types) {
             if (ClassUtils.isPresent(type, context.getClassLoader())) {
                 Class<?> found = ClassUtils.resolveClassName(type, context.getClassLoader());
-                names.addAll(Arrays.asList(BeanFactoryUtils.beanNamesForTypeIncludingAncestors(context, found)));
+                names.addAll(List.of(BeanFactoryUtils.beanNamesForTypeIncludingAncestors(context, found)));
             }
         }
         return names;

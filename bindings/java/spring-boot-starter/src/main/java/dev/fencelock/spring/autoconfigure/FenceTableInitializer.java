@@ -6,7 +6,7 @@ import java.sql.Connection;
 import java.sql.ResultSet;
 import java.sql.SQLException;
 import java.sql.Statement;
-import java.util.Arrays;
+import java.util.List;
 import java.util.Locale;
 import javax.sql.DataSource;
 import org.apache.commons.logging.Log;
@@ -72,7 +72,7 @@ final class FenceTableInitializer implements SmartInitializingSingleton {
      */
     private static boolean isEmbedded(DataSource source) throws SQLException {
         BeanWrapper pool = PropertyAccessorFactory.forBeanPropertyAccess(source);
-        for (String property : Arrays.asList("jdbcUrl", "url")) {
+        for (String property : List.of("jdbcUrl", "url")) {
             if (pool.isReadableProperty(property)) {
                 return String.valueOf(pool.getPropertyValue(property)).contains(":h2:mem");
             }
@@ -106,7 +106,7 @@ final class FenceTableInitializer implements SmartInitializingSingleton {
 
     /** Uses a query, because JDBC's metadata doesn't follow the search path as the fence does. */
     private static boolean exists(Statement statement) {
-        try (ResultSet nothing = statement.executeQuery("SELECT name FROM fencelock_fence WHERE 1 = 0")) {
+        try (ResultSet _ = statement.executeQuery("SELECT name FROM fencelock_fence WHERE 1 = 0")) {
             return true;
         } catch (SQLException missing) {
             return false;

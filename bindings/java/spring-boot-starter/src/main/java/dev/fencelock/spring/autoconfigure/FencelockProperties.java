@@ -9,7 +9,7 @@ import org.springframework.core.Ordered;
 public class FencelockProperties {
     /**
      * The last order that is outside {@code @Transactional}, so a waiter holds no connection. Spring
-     * Retry 2 has the same order and is defined earlier, so it runs outside the lock.
+     * Retry has the same order and is defined earlier, so it runs outside the lock.
      */
     public static final int DEFAULT_ORDER = Ordered.LOWEST_PRECEDENCE - 1;
 

@@ -51,17 +51,13 @@ final class HealthRegistrar implements ImportBeanDefinitionRegistrar, Environmen
 
     static Object indicator(Fencelock client) {
         return Proxy.newProxyInstance(
-                INDICATOR.getClassLoader(), new Class<?>[] {INDICATOR}, (proxy, method, arguments) -> {
-                    switch (method.getName()) {
-                        case "equals":
-                            return proxy == arguments[0];
-                        case "hashCode":
-                            return System.identityHashCode(proxy);
-                        case "toString":
-                            return BEAN;
-                        default:
-                            return health(client, method, arguments == null || (Boolean) arguments[0]);
-                    }
+                INDICATOR.getClassLoader(),
+                new Class<?>[] {INDICATOR},
+                (proxy, method, arguments) -> switch (method.getName()) {
+                    case "equals" -> proxy == arguments[0];
+                    case "hashCode" -> System.identityHashCode(proxy);
+                    case "toString" -> BEAN;
+                    default -> health(client, method, arguments == null || (Boolean) arguments[0]);
                 });
     }
 

@@ -4,10 +4,8 @@ import dev.fencelock.InvalidArgumentException;
 import java.net.URI;
 import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
-import java.util.Arrays;
 import java.util.Collection;
 import java.util.List;
-import java.util.Objects;
 import java.util.Set;
 import java.util.TreeSet;
 import org.springframework.beans.BeanWrapper;
@@ -49,7 +47,7 @@ final class ServerUrl {
         if (has("url")) {
             reject("sentinel.master", "cluster.nodes");
             rejectAmbiguousPassword("url", get("url"));
-            // The version of Spring Boot decides if the database in the URL counts.
+            // The URL and a property can both name a database, so ask for the one that the application uses.
             BeanWrapper factory = PropertyAccessorFactory.forBeanPropertyAccess(connectionFactory);
             Object database = factory.getPropertyValue("database");
             // Spring Boot takes a single word before the `@` for the password.
@@ -136,7 +134,7 @@ final class ServerUrl {
 
     /** Fails if TLS would need the stores of the JVM, which the core can't read. */
     private static void checkStores(boolean usesTls) {
-        for (String store : Arrays.asList("javax.net.ssl.trustStore", "javax.net.ssl.keyStore")) {
+        for (String store : List.of("javax.net.ssl.trustStore", "javax.net.ssl.keyStore")) {
             if (usesTls && System.getProperty(store) != null) {
                 throw new InvalidArgumentException(store + " is set");
             }
@@ -149,10 +147,12 @@ final class ServerUrl {
         if (String.valueOf(value).contains("${")) {
             withPlaceholder.add(fullName(name));
         }
-        if (value instanceof Collection) {
-            return StringUtils.collectionToCommaDelimitedString((Collection<?>) value);
-        }
-        return value instanceof char[] ? new String((char[]) value) : Objects.toString(value, "");
+        return switch (value) {
+            case null -> "";
+            case Collection<?> elements -> StringUtils.collectionToCommaDelimitedString(elements);
+            case char[] password -> new String(password);
+            default -> value.toString();
+        };
     }
 
     private boolean has(String name) {
@@ -160,7 +160,7 @@ final class ServerUrl {
     }
 
     private boolean enablesTls() {
-        return get("ssl").equals("true") || get("ssl.enabled").equals("true");
+        return get("ssl.enabled").equals("true");
     }
 
     private String credentials() {

@@ -5,7 +5,6 @@ import dev.fencelock.jdbc.Fence;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.util.ArrayList;
-import java.util.Arrays;
 import java.util.List;
 import java.util.Map;
 import javax.sql.DataSource;
@@ -16,7 +15,7 @@ import org.springframework.util.ClassUtils;
 
 /** Finds the JDBC connections of a transaction. This class needs spring-jdbc. */
 final class JdbcConnections {
-    private static final List<String> ROUTERS = Arrays.asList(
+    private static final List<String> ROUTERS = List.of(
             AbstractRoutingDataSource.class.getName(), "com.baomidou.dynamic.datasource.DynamicRoutingDataSource");
 
     private JdbcConnections() {}
@@ -25,7 +24,7 @@ final class JdbcConnections {
             throws SQLException {
         List<BoundSession> found = new ArrayList<>();
         for (Map.Entry<Object, Object> resource : resources.entrySet()) {
-            if (!isInTransaction(resource.getValue())) {
+            if (!(resource.getValue() instanceof ConnectionHolder holder && isInTransaction(holder))) {
                 continue;
             }
             if (!allowsLazyRouting && routesLazily((DataSource) resource.getKey())) {
@@ -34,18 +33,16 @@ final class JdbcConnections {
                                 + " the fence's. Choose the route before you call the method, and set"
                                 + " fencelock.jdbc.allow-lazy-routing=true");
             }
-            Connection connection = ((ConnectionHolder) resource.getValue()).getConnection();
+            Connection connection = holder.getConnection();
             String url = String.valueOf(connection.getMetaData().getURL());
-            found.add(new BoundSession(resource, url, Fence.Session.of(connection)));
+            found.add(new BoundSession(resource.getKey(), holder, url, Fence.Session.of(connection)));
         }
         return found;
     }
 
     /** Spring also binds the connections of other data sources, which stay in auto-commit. */
-    private static boolean isInTransaction(Object holder) throws SQLException {
-        return holder instanceof ConnectionHolder
-                && ((ConnectionHolder) holder).getConnectionHandle() != null
-                && !((ConnectionHolder) holder).getConnection().getAutoCommit();
+    private static boolean isInTransaction(ConnectionHolder holder) throws SQLException {
+        return holder.getConnectionHandle() != null && !holder.getConnection().getAutoCommit();
     }
 
     /** Returns true if the fence would fix the route, so that the body's writes could reach the wrong database. */

@@ -16,6 +16,7 @@ import org.apache.commons.logging.LogFactory;
 import org.bson.BsonDocument;
 import org.springframework.data.mongodb.MongoDatabaseFactory;
 import org.springframework.data.mongodb.MongoDatabaseUtils;
+import org.springframework.transaction.support.ResourceHolderSupport;
 
 /** Runs the fence's commands in a MongoDB transaction. This class needs Spring Data MongoDB. */
 final class MongoSession implements Fence.Session {
@@ -33,11 +34,11 @@ final class MongoSession implements Fence.Session {
     static List<BoundSession> findAll(Map<Object, Object> resources) {
         List<BoundSession> found = new ArrayList<>();
         for (Map.Entry<Object, Object> resource : resources.entrySet()) {
-            if (resource.getKey() instanceof MongoDatabaseFactory) {
-                MongoDatabaseFactory factory = (MongoDatabaseFactory) resource.getKey();
+            if (resource.getKey() instanceof MongoDatabaseFactory factory) {
+                ResourceHolderSupport holder = (ResourceHolderSupport) resource.getValue();
                 MongoDatabase database = MongoDatabaseUtils.getDatabase(factory);
                 createCollectionOnce(factory, database.getName());
-                found.add(new BoundSession(resource, database.getName(), new MongoSession(database)));
+                found.add(new BoundSession(factory, holder, database.getName(), new MongoSession(database)));
             }
         }
         return found;
@@ -45,7 +46,7 @@ final class MongoSession implements Fence.Session {
 
     /** Creates the collection outside the session. If two transactions created it, only one could commit. */
     private static void createCollectionOnce(MongoDatabaseFactory factory, String database) {
-        Set<String> prepared = PREPARED.computeIfAbsent(factory, key -> ConcurrentHashMap.newKeySet());
+        Set<String> prepared = PREPARED.computeIfAbsent(factory, _ -> ConcurrentHashMap.newKeySet());
         if (prepared.contains(database)) {
             return;
         }

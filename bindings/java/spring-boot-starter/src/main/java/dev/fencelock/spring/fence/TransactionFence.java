@@ -7,12 +7,11 @@ import dev.fencelock.jdbc.Fence;
 import dev.fencelock.jdbc.FencedTransaction;
 import java.sql.SQLException;
 import java.util.ArrayList;
-import java.util.Arrays;
-import java.util.Collections;
 import java.util.Comparator;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.SequencedMap;
 import java.util.concurrent.ConcurrentHashMap;
 import org.springframework.dao.DataAccessResourceFailureException;
 import org.springframework.transaction.CannotCreateTransactionException;
@@ -26,7 +25,9 @@ public final class TransactionFence {
             && isPresent("org.springframework.data.mongodb.MongoDatabaseFactory");
 
     /** The last write of each lease in each database, until its transaction ends. */
-    private static final Map<Object, Write> OPEN = new ConcurrentHashMap<>();
+    private static final Map<Key, Write> OPEN = new ConcurrentHashMap<>();
+
+    private record Key(Map<String, Long> tokens, Thread thread, Object factory, String address) {}
 
     private static final class Write {
         final BoundSession bound;
@@ -45,7 +46,7 @@ public final class TransactionFence {
     private final String name;
     private final Map<Object, Object> resources;
     private final boolean allowsLazyRouting;
-    private final Map<Object, Write> writes = new LinkedHashMap<>();
+    private final SequencedMap<Key, Write> writes = new LinkedHashMap<>();
 
     /** The error of {@link #verify}, which also stops the commit if the caller catches it. */
     private RuntimeException failure;
@@ -53,7 +54,7 @@ public final class TransactionFence {
     /** Prepares the fences of a call's leases, for the resources that Spring has bound to its transaction. */
     public TransactionFence(List<Fence> fences, Map<Object, Object> resources, boolean allowsLazyRouting) {
         this.fences = fences;
-        this.name = fences.get(0).lock().name();
+        this.name = fences.getFirst().lock().name();
         this.resources = resources;
         this.allowsLazyRouting = allowsLazyRouting;
     }
@@ -118,14 +119,14 @@ public final class TransactionFence {
             throw noTransaction(name);
         }
         // With the same order in all processes, two holders can't deadlock across databases.
-        sessions.sort(Comparator.comparing(bound -> bound.address));
+        sessions.sort(Comparator.comparing(BoundSession::address));
         return sessions;
     }
 
     private void write(Fence fence, BoundSession bound, Fence.Start start, boolean mayHaveRead) throws SQLException {
-        Object key = Arrays.asList(fence.lock().tokens(), Thread.currentThread(), bound.factory, bound.address);
+        Key key = new Key(fence.lock().tokens(), Thread.currentThread(), bound.factory(), bound.address());
         Write earlier = OPEN.get(key);
-        if (earlier != null && earlier.bound.holder != bound.holder) {
+        if (earlier != null && earlier.bound.holder() != bound.holder()) {
             throw new UnfencedException(
                     "lock \"" + fence.lock().name() + "\": a suspended transaction of this thread has the fence, so"
                             + " a new one would wait for itself. Remove REQUIRES_NEW, or set fence = true only on"
@@ -139,14 +140,14 @@ public final class TransactionFence {
             checkJoin(fence, bound);
         }
         // The write of a call that has returned doesn't count, because a savepoint may have undone it.
-        Write write = new Write(bound, fence.write(bound.session, start));
+        Write write = new Write(bound, fence.write(bound.session(), start));
         writes.put(key, write);
         OPEN.put(key, write);
     }
 
     private static void checkJoin(Fence fence, BoundSession bound) throws SQLException {
         try {
-            fence.checkJoin(bound.session);
+            fence.checkJoin(bound.session());
         } catch (InvalidArgumentException snapshot) {
             throw new InvalidArgumentException(snapshot.getMessage()
                     + ". In Spring, put all names on the method that begins the transaction."
@@ -163,16 +164,16 @@ public final class TransactionFence {
             verifyPendingWrites();
         }
         // The manager for JPA ignores the mark.
-        if (failure != null && writes.values().stream().anyMatch(write -> write.bound.holder.isRollbackOnly())) {
+        if (failure != null
+                && writes.values().stream()
+                        .anyMatch(write -> write.bound.holder().isRollbackOnly())) {
             throw failure;
         }
     }
 
     private void verifyPendingWrites() {
-        List<Write> newestFirst = new ArrayList<>(writes.values());
-        Collections.reverse(newestFirst);
         try {
-            for (Write write : newestFirst) {
+            for (Write write : writes.sequencedValues().reversed()) {
                 if (write.isPending) {
                     write.transaction.verify();
                 }
@@ -185,7 +186,7 @@ public final class TransactionFence {
         }
         abandon();
         if (failure != null) {
-            writes.values().forEach(write -> write.bound.holder.setRollbackOnly());
+            writes.values().forEach(write -> write.bound.holder().setRollbackOnly());
         }
     }
 

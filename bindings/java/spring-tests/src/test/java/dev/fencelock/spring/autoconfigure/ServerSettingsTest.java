@@ -2,7 +2,6 @@ package dev.fencelock.spring.autoconfigure;
 
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
 import static org.junit.jupiter.api.Assertions.assertEquals;
-import static org.junit.jupiter.api.Assumptions.assumeTrue;
 
 import com.mongodb.MongoClientSettings;
 import com.mongodb.client.MongoClient;
@@ -31,9 +30,9 @@ import org.springframework.util.ClassUtils;
 class ServerSettingsTest {
     private static final int BOOT =
             Integer.parseInt(SpringBootVersion.getVersion().split("\\.")[0]);
-    private static final String REDIS = BOOT == 2 ? "spring.redis." : "spring.data.redis.";
+    private static final String REDIS = "spring.data.redis.";
     private static final String MONGODB = BOOT == 4 ? "spring.mongodb." : "spring.data.mongodb.";
-    private static final String REDIS_TLS = BOOT == 2 ? "ssl=true" : "ssl.enabled=true";
+    private static final String REDIS_TLS = "ssl.enabled=true";
 
     /** Returns an application with lazy beans, and the auto-configurations whose names match. */
     private static ApplicationContextRunner app(String pattern, String prefix, String... settings) {
@@ -142,7 +141,6 @@ class ServerSettingsTest {
 
     @Test
     void connectionDetailsStopTheStart() {
-        assumeTrue(BOOT > 2, "Spring Boot 2 has no connection details");
         String ofRedis = BOOT == 3 ? "autoconfigure.data.redis.Redis" : "data.redis.autoconfigure.DataRedis";
         String ofMongoDb = BOOT == 3 ? "autoconfigure.mongo.Mongo" : "mongodb.autoconfigure.Mongo";
         // Without auto-start, nothing asks for an instance of the interface.
@@ -164,7 +162,6 @@ class ServerSettingsTest {
 
     @Test
     void anSslBundleStopsTheStart() {
-        assumeTrue(BOOT > 2, "Spring Boot 2 has no SSL bundles");
         String bundle = "spring.ssl.bundle.jks.own.protocol=TLS";
         assertRejected(REDIS + "ssl.bundle", redis("ssl.bundle=own").withPropertyValues(bundle));
         assertRejected(MONGODB + "ssl.bundle", mongoDb("ssl.bundle=own").withPropertyValues(bundle));
