@@ -7,7 +7,7 @@
   <parent>
     <groupId>org.springframework.boot</groupId>
     <artifactId>spring-boot-starter-parent</artifactId>
-    <version>3.5.9</version>
+    <version>4.2.1</version>
     <relativePath/>
   </parent>
 
@@ -16,7 +16,9 @@
   <version>0.1.0</version>
 
   <properties>
-    <java.version>17</java.version>
+    <java.version>25</java.version>
+    <maven-surefire-plugin.version>3.7.0</maven-surefire-plugin.version>
+    <sqlite-jdbc.version>3.55.0.0</sqlite-jdbc.version>
     <test.reports>${project.build.directory}/surefire-reports</test.reports>
   </properties>
 
@@ -28,7 +30,7 @@
     </dependency>
     <dependency>
       <groupId>org.springframework.boot</groupId>
-      <artifactId>spring-boot-starter-web</artifactId>
+      <artifactId>spring-boot-starter-webmvc</artifactId>
     </dependency>
     <dependency>
       <groupId>org.springframework.boot</groupId>
@@ -54,9 +56,24 @@
   <build>
     <finalName>spring-flash-sale</finalName>
     <plugins>
+      <!-- These two plugins let fencelock load its native library, with `java -jar` and `mvn spring-boot:run`. -->
+      <plugin>
+        <groupId>org.apache.maven.plugins</groupId>
+        <artifactId>maven-jar-plugin</artifactId>
+        <configuration>
+          <archive>
+            <manifestEntries>
+              <Enable-Native-Access>ALL-UNNAMED</Enable-Native-Access>
+            </manifestEntries>
+          </archive>
+        </configuration>
+      </plugin>
       <plugin>
         <groupId>org.springframework.boot</groupId>
         <artifactId>spring-boot-maven-plugin</artifactId>
+        <configuration>
+          <jvmArguments>--enable-native-access=ALL-UNNAMED</jvmArguments>
+        </configuration>
       </plugin>
       <plugin>
         <groupId>org.apache.maven.plugins</groupId>
@@ -69,6 +86,7 @@
           </execution>
         </executions>
         <configuration>
+          <argLine>--enable-native-access=ALL-UNNAMED</argLine>
           <forkedProcessTimeoutInSeconds>240</forkedProcessTimeoutInSeconds>
           <reportsDirectory>${test.reports}</reportsDirectory>
           <systemPropertyVariables>

@@ -1,6 +1,7 @@
 package shop;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.BufferedReader;
@@ -47,6 +48,7 @@ class TwoInstancesTest {
                 .start();
     }
 
+    /** Returns the port of an instance, which must start without Java's warning about native access. */
     private static int port(Process instance) throws IOException {
         StringBuilder log = new StringBuilder();
         BufferedReader output = instance.inputReader();
@@ -54,10 +56,11 @@ class TwoInstancesTest {
             log.append(line).append('\n');
             Matcher found = PORT.matcher(line);
             if (found.find()) {
+                // The client has loaded the native library by now.
+                assertTrue(log.indexOf("fencelock keeps its locks in") >= 0, log::toString);
+                assertFalse(log.indexOf("WARNING") >= 0, log::toString);
                 // Keep reading, because a full pipe would block the instance.
-                Thread drain = new Thread(() -> drain(output));
-                drain.setDaemon(true);
-                drain.start();
+                Thread.ofPlatform().daemon().start(() -> drain(output));
                 return Integer.parseInt(found.group(1));
             }
         }
