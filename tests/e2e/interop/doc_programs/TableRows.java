@@ -3,6 +3,7 @@ import dev.fencelock.LockLostException;
 import dev.fencelock.LockOptions;
 import dev.fencelock.NamedLock;
 import dev.fencelock.RustLock;
+import java.net.URI;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.concurrent.Callable;
@@ -14,7 +15,6 @@ import java.util.concurrent.TimeUnit;
 import java.util.function.Predicate;
 import net.javacrumbs.shedlock.core.LockConfiguration;
 import net.javacrumbs.shedlock.core.SimpleLock;
-import net.javacrumbs.shedlock.provider.redis.jedis4.JedisLockProvider;
 import org.apache.curator.framework.CuratorFramework;
 import org.apache.curator.framework.CuratorFrameworkFactory;
 import org.apache.curator.framework.recipes.locks.InterProcessMutex;
@@ -24,7 +24,7 @@ import org.redisson.api.RLock;
 import org.redisson.api.RedissonClient;
 import org.redisson.config.Config;
 import page.Rows;
-import redis.clients.jedis.JedisPool;
+import redis.clients.jedis.Jedis;
 
 /** Runs old calls next to their replacements from the page's tables: REDIS-URL ZOOKEEPER-HOSTS NAME. */
 final class TableRows {
@@ -89,9 +89,8 @@ final class TableRows {
 
     private static boolean shedLockSeesALoss(String url, String name) {
         Duration atMost = Duration.ofMinutes(5);
-        try (JedisPool pool = new JedisPool(url);
-                var redis = pool.getResource()) {
-            SimpleLock old = new JedisLockProvider(pool)
+        try (Jedis redis = new Jedis(URI.create(url))) {
+            SimpleLock old = ShedLockPage.redisProvider(url)
                     .lock(new LockConfiguration(Instant.now(), name, atMost, Duration.ZERO))
                     .orElseThrow();
             redis.del("job-lock:default:" + name);

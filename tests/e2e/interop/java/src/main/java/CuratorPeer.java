@@ -18,12 +18,11 @@ final class CuratorPeer implements Peer {
             client.start();
             client.blockUntilConnected();
             var readWrite = new InterProcessReadWriteLock(client, args[1]);
-            var mutex =
-                    switch (args.length == 3 ? args[2] : "") {
-                        case "read" -> readWrite.readLock();
-                        case "write" -> readWrite.writeLock();
-                        default -> new InterProcessMutex(client, args[1]);
-                    };
+            var mutex = switch (args.length == 3 ? args[2] : "") {
+                case "read" -> readWrite.readLock();
+                case "write" -> readWrite.writeLock();
+                default -> new InterProcessMutex(client, args[1]);
+            };
             new CuratorPeer(mutex).obey();
         }
     }
