@@ -17,10 +17,9 @@ async function increment() {
   return true
 }
 
-const client = await connect()
+await using client = await connect()
 const lock = client.lock('counter', { timeout: 60_000 }) // milliseconds
 let share = 0
 // `using` renews the lock until the function has ended, and returns the function's result.
 while (await lock.using(increment)) share += 1
-await client.close()
 console.log(`Node counted ${share}`)

@@ -13,7 +13,7 @@ const pool = new pg.Pool({
   connectionString: process.env.DATABASE_URL,
   options: `-c search_path=${schema}`,
 })
-const client = await connect()
+await using client = await connect()
 const lock = client.lock('product/123')
 
 /** Resolves to false if the product is sold out. */
@@ -50,7 +50,6 @@ try {
   console.log(`sold ${sold} of ${STOCK} units`)
   process.exitCode = sold === STOCK ? 0 : 1
 } finally {
-  await client.close()
   await pool.query(`DROP SCHEMA ${schema} CASCADE`)
   await pool.end()
 }

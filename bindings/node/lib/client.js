@@ -3,7 +3,6 @@
 const native = require('./native.js')
 const check = require('./arguments.js')
 const { bridge, call, callSync } = require('./calls.js')
-const { ASYNC_DISPOSE, DISPOSE } = require('./dispose.js')
 const { ClosedError, InvalidArgumentError } = require('./errors.js')
 const { fromJson } = require('./json.js')
 const { Lease } = require('./lease.js')
@@ -150,11 +149,11 @@ class Client {
     return this.#native.closed
   }
 
-  async [ASYNC_DISPOSE]() {
+  async [Symbol.asyncDispose]() {
     await this.close()
   }
 
-  [DISPOSE]() {
+  [Symbol.dispose]() {
     this.closeSync()
   }
 }

@@ -5,7 +5,6 @@ const { inspect } = require('node:util')
 const native = require('./native.js')
 const check = require('./arguments.js')
 const { bridge, call, callSync } = require('./calls.js')
-const { removeAbortListener } = require('./dispose.js')
 const { Lease, leaseSource, releaseAtEnd, using } = require('./lease.js')
 const { activeTrace, link } = require('./tracing.js')
 
@@ -57,7 +56,7 @@ class Lock {
     } catch (error) {
       throw signal.aborted ? signal.reason : error
     } finally {
-      removeAbortListener(listener)
+      listener[Symbol.dispose]()
     }
     if (signal.aborted) {
       lease.discard()

@@ -70,7 +70,7 @@ function active() {
 function link(traceparent) {
   const [, traceId, spanId, flags] = traceparent.split('-')
   const context = { traceId, spanId, traceFlags: Number.parseInt(flags, 16), isRemote: true }
-  trace.getActiveSpan()?.addLink?.({ context }) // since version 1.9 of the API
+  trace.getActiveSpan()?.addLink({ context })
 }
 
 module.exports = { instrument }

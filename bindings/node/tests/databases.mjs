@@ -120,9 +120,6 @@ export function plainAdapter({ pool, dialect }) {
 
 /** Returns a promise with its `resolve` function. */
 export function event() {
-  let resolve
-  const promise = new Promise((found) => {
-    resolve = found
-  })
+  const { promise, resolve } = Promise.withResolvers()
   return Object.assign(promise, { resolve })
 }

@@ -1,10 +1,11 @@
 // Tests the errors, stats and traces of a lock.
 
 import assert from 'node:assert/strict'
+import { createRequire } from 'node:module'
 import { context, trace } from '@opentelemetry/api'
 import { AsyncLocalStorageContextManager } from '@opentelemetry/context-async-hooks'
 import { MeterProvider, MetricReader } from '@opentelemetry/sdk-metrics'
-import { BasicTracerProvider } from '@opentelemetry/sdk-trace-base'
+import * as tracing from '@opentelemetry/sdk-trace'
 import { connect, LockTimeoutError } from 'fencelock'
 import { instrument } from 'fencelock/opentelemetry'
 import { pause, SLOW, test, waitUntil as until } from './support.mjs'
@@ -76,7 +77,8 @@ test('a lock carries its trace, and the span of a waiter links to that of the ho
   skip: SLOW,
 }, async (t) => {
   context.setGlobalContextManager(new AsyncLocalStorageContextManager().enable())
-  const tracer = new BasicTracerProvider().getTracer('test')
+  const TracerProvider = tracing.TracerProvider ?? tracing.BasicTracerProvider // the oldest SDK
+  const tracer = new TracerProvider().getTracer('test')
   const client = await open(t)
   instrument(client)
   const lock = client.lock('a')
@@ -116,6 +118,8 @@ for (const method of ['spanContext', 'addLink']) {
     instrument(client)
     const ids = { traceId: 'a'.repeat(32), spanId: 'b'.repeat(16), traceFlags: 1 }
     const broken = t.mock.fn(() => assert.fail('the tracer is broken'))
+    // `import` gets another copy of the API than the `require` in fencelock.
+    const { trace } = createRequire(import.meta.url)('@opentelemetry/api')
     t.mock.method(trace, 'getActiveSpan', () => ({ spanContext: () => ids, [method]: broken }))
     const lock = client.lock('a')
     const holder = await lock.acquire()

@@ -5,10 +5,6 @@ import { event, notEntered, openPool, plainAdapter, SELL, shop } from './databas
 import { test } from './support.mjs'
 
 const USE_THE_LEASE = { name: 'LockTimeoutError', message: /commit hook.*on that lease/ }
-/** Older versions reject the option `apis` of `mock.timers.enable`, and hang with an array. */
-const MOCKS_TIMERS = {
-  skip: /^20\.(9|10)\./.test(process.versions.node) && 'needs the mock timers of Node 20.11',
-}
 
 const sell = (connection, lease) => connection.query(SELL).then(() => lease)
 
@@ -40,26 +36,22 @@ test("g11: a stale lease isn't replaced in its successor's transaction", async (
   await assert.rejects(lock.transaction(pool, body), { code: 'LOST' })
 })
 
-test(
-  'g11: a request that begins during a commit waits for the owner of the lease',
-  MOCKS_TIMERS,
-  async (t) => {
-    const found = await shop(t, 'postgresql')
-    const { pool, lock, sold } = found
-    t.mock.timers.enable({ apis: ['setInterval'] })
-    let other
-    const target = withHook(found, () => {
-      other = lock.transaction(pool, sell)
-    })
-    const lease = await lock.acquire()
-    await lease.transaction(target, () => {})
-    // The request can't be waiting for itself any more, so it has no time limit.
-    t.mock.timers.tick(60_000)
-    assert.equal(await sold(), 0)
-    await lease.release()
-    assert.ok((await other).token > lease.token)
-  },
-)
+test('g11: a request that begins during a commit waits for the owner of the lease', async (t) => {
+  const found = await shop(t, 'postgresql')
+  const { pool, lock, sold } = found
+  t.mock.timers.enable({ apis: ['setInterval'] })
+  let other
+  const target = withHook(found, () => {
+    other = lock.transaction(pool, sell)
+  })
+  const lease = await lock.acquire()
+  await lease.transaction(target, () => {})
+  // The request can't be waiting for itself any more, so it has no time limit.
+  t.mock.timers.tick(60_000)
+  assert.equal(await sold(), 0)
+  await lease.release()
+  assert.ok((await other).token > lease.token)
+})
 
 test("a pool's next request gets its own lease, because a pool has no hooks", async (t) => {
   const { url, client, lock } = await shop(t, 'postgresql')
@@ -79,27 +71,23 @@ test("a pool's next request gets its own lease, because a pool has no hooks", as
   }
 })
 
-test(
-  'a hook of lease.transaction uses that lease, as its timeout says',
-  MOCKS_TIMERS,
-  async (t) => {
-    const found = await shop(t, 'postgresql')
-    const { pool, client, lock, sold } = found
-    t.mock.timers.enable({ apis: ['setInterval'] })
-    const lease = await lock.acquire()
-    const target = withHook(found, async () => {
-      await assert.rejects(lock.transaction(pool, notEntered, { timeout: 10 }), USE_THE_LEASE)
-      const unlimited = lock.transaction(pool, notEntered)
-      t.mock.timers.tick(5000)
-      await assert.rejects(unlimited, USE_THE_LEASE)
-      assert.equal(await lease.transaction(pool, sell), lease)
-    })
-    await lease.transaction(target, () => {})
-    await client.lock('outer').transaction(target, () => lease.transaction(target, () => {}))
-    assert.equal(await sold(), 2)
-    await lease.release()
-  },
-)
+test('a hook of lease.transaction uses that lease, as its timeout says', async (t) => {
+  const found = await shop(t, 'postgresql')
+  const { pool, client, lock, sold } = found
+  t.mock.timers.enable({ apis: ['setInterval'] })
+  const lease = await lock.acquire()
+  const target = withHook(found, async () => {
+    await assert.rejects(lock.transaction(pool, notEntered, { timeout: 10 }), USE_THE_LEASE)
+    const unlimited = lock.transaction(pool, notEntered)
+    t.mock.timers.tick(5000)
+    await assert.rejects(unlimited, USE_THE_LEASE)
+    assert.equal(await lease.transaction(pool, sell), lease)
+  })
+  await lease.transaction(target, () => {})
+  await client.lock('outer').transaction(target, () => lease.transaction(target, () => {}))
+  assert.equal(await sold(), 2)
+  await lease.release()
+})
 
 test("a hook and its own hook borrow a nested call's lease", async (t) => {
   const found = await shop(t, 'postgresql')

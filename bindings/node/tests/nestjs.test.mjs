@@ -2,12 +2,22 @@
 // locks a handler and passes its reply on.
 
 import assert from 'node:assert/strict'
-import { readFileSync, writeFileSync } from 'node:fs'
+import { execFileSync } from 'node:child_process'
+import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { connect } from '../index.mjs'
-import { backendUrl, directory, Program, SLOW, serverUrl, test, uniqueName } from './support.mjs'
+import {
+  backendUrl,
+  directory,
+  Program,
+  SLOW,
+  serverUrl,
+  TSC,
+  test,
+  uniqueName,
+} from './support.mjs'
 
 const require = createRequire(import.meta.url)
 const ROOT = fileURLToPath(new URL('..', import.meta.url))
@@ -24,27 +34,17 @@ function compile(t, name) {
     export function main(app: INestApplication) { ${main} }`
 
   // The compiler checks the types of the page, too.
-  const ts = require('typescript')
-  const file = join(directory(t), 'sales.ts')
-  writeFileSync(file, source)
-  const options = {
-    strict: true,
-    experimentalDecorators: true,
-    emitDecoratorMetadata: true,
-    module: ts.ModuleKind.CommonJS,
-    moduleResolution: ts.ModuleResolutionKind.Node10,
-    target: ts.ScriptTarget.ES2022,
-    lib: ['lib.es2022.d.ts', 'lib.esnext.disposable.d.ts'],
-    typeRoots: [join(ROOT, 'node_modules/@types')],
-    baseUrl: join(ROOT, 'node_modules'),
-    paths: { fencelock: [join(ROOT, 'lib/index.d.ts')] },
-    skipLibCheck: true,
-  }
-  const program = ts.createProgram([file], options)
-  const problems = ts.getPreEmitDiagnostics(program)
-  assert.equal(ts.formatDiagnostics(problems, ts.createCompilerHost(options)), '')
-  program.emit()
-  return readFileSync(file.replace('.ts', '.js'), 'utf8')
+  const cwd = directory(t)
+  mkdirSync(join(cwd, 'node_modules'))
+  symlinkSync(ROOT, join(cwd, 'node_modules/fencelock'))
+  symlinkSync(join(ROOT, 'node_modules/@nestjs'), join(cwd, 'node_modules/@nestjs'))
+  writeFileSync(join(cwd, 'sales.cts'), source)
+  const options =
+    '--strict --experimentalDecorators --emitDecoratorMetadata --module nodenext --skipLibCheck'
+  const types = ['--types', 'node', '--typeRoots', join(ROOT, 'node_modules/@types')]
+  const command = [TSC, ...options.split(' '), ...types, 'sales.cts']
+  execFileSync(process.execPath, command, { cwd, stdio: 'inherit' })
+  return readFileSync(join(cwd, 'sales.cjs'), 'utf8')
 }
 
 /**

@@ -156,6 +156,7 @@ test('each block and adapter of the page has its test', { skip: SLOW }, () => {
 })
 
 function serversOf(recipe) {
+  if (recipe === 'Prisma 8') return ['PostgreSQL']
   if (recipe.endsWith('SQLite')) return ['SQLite']
   return recipe.startsWith('Mongo') ? ['MongoDB'] : ['PostgreSQL', 'MariaDB', 'MySQL']
 }

@@ -7,11 +7,10 @@ import { createRequire } from 'node:module'
 import { join, resolve } from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
 import * as fencelock from '../index.mjs'
-import { directory, onEach, SHARED, SLOW, test, waitUntil } from './support.mjs'
+import { directory, onEach, SHARED, SLOW, TSC, test, waitUntil } from './support.mjs'
 
 const HERE = fileURLToPath(new URL('..', import.meta.url))
 const require = createRequire(import.meta.url)
-const TSC = require.resolve('typescript/bin/tsc')
 
 const isNative = (file) => file.endsWith('.node')
 const description = (folder) => JSON.parse(readFileSync(join(folder, 'package.json'), 'utf8'))
@@ -65,18 +64,14 @@ test("a platform that wasn't built gets an error with the cure", () => {
   assert.throws(() => loadOn('win32', 'x64'), /binary for win32-x64-msvc; run `npm run build`/)
 })
 
-const NODE_FLAGS = process.allowedNodeEnvironmentFlags
-const PERMISSION = NODE_FLAGS.has('--permission') ? '--permission' : '--experimental-permission'
-const NO_PERMISSIONS =
-  (process.platform !== 'linux' || !NODE_FLAGS.has('--allow-addons')) &&
-  'needs Linux, and a Node with --allow-addons'
+const NO_PERMISSIONS = process.platform !== 'linux' && 'needs Linux'
 
 test('the package loads under the permission model', { skip: NO_PERMISSIONS }, () => {
   const cwd = resolve(HERE)
   const code = `require('./lib/index.js').connect('memory:')
     .then((client) => client.lock('a').using((lease) => console.log(lease.name)))`
   const run = (...flags) =>
-    spawnSync(process.execPath, [PERMISSION, ...flags, '-e', code], { cwd, encoding: 'utf8' })
+    spawnSync(process.execPath, ['--permission', ...flags, '-e', code], { cwd, encoding: 'utf8' })
 
   const allowed = run(`--allow-fs-read=${cwd}/*`, '--allow-addons')
   assert.equal(allowed.stdout, 'a\n', allowed.stderr)
@@ -125,7 +120,6 @@ export async function tokens(): Promise<bigint[]> {
 }
 `
 
-// `make test-versions` runs this test with the oldest TypeScript.
 test('the types resolve with each module resolution', { skip: SLOW, timeout: 300_000 }, (t) => {
   const cwd = directory(t)
   const install = (name, from, ...files) => {
@@ -137,15 +131,16 @@ test('the types resolve with each module resolution', { skip: SLOW, timeout: 300
   install('fencelock-wasm', '../wasm', 'api.d.mts')
   symlinkSync(join(HERE, 'node_modules/@opentelemetry'), join(cwd, 'node_modules/@opentelemetry'))
   writeFileSync(join(cwd, 'use.mts'), USE)
-  for (const [module, resolution] of [
-    ['commonjs', 'node10'],
-    ['node16', 'node16'],
-    ['esnext', 'bundler'],
-  ]) {
-    const options = `--noEmit --strict --skipDefaultLibCheck --target es2020 --module ${module} --moduleResolution ${resolution}`
-    execFileSync(process.execPath, [TSC, ...options.split(' '), 'use.mts'], {
-      cwd,
-      stdio: 'inherit',
-    })
+  for (const compiler of [TSC, require.resolve('typescript/bin/tsc')]) {
+    for (const [module, resolution] of [
+      ['nodenext', 'nodenext'],
+      ['esnext', 'bundler'],
+    ]) {
+      const options = `--noEmit --strict --skipDefaultLibCheck --target es2020 --module ${module} --moduleResolution ${resolution}`
+      execFileSync(process.execPath, [compiler, ...options.split(' '), 'use.mts'], {
+        cwd,
+        stdio: 'inherit',
+      })
+    }
   }
 })

@@ -1,4 +1,4 @@
-// The package in a sandbox like that of Jest 29, with its own `Symbol`, `Error` and `process.env`.
+// The package in a sandbox like that of Jest, with its own `Symbol`, `Error` and `process.env`.
 
 import assert from 'node:assert/strict'
 import { getEventListeners } from 'node:events'
@@ -6,21 +6,14 @@ import { readFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { fileURLToPath } from 'node:url'
 import { compileFunction, createContext, runInContext } from 'node:vm'
-import { transformSync } from 'esbuild'
 import { backendUrl, test } from './support.mjs'
 
-const SETUPS = {
-  plain: '',
-  polyfill: 'Symbol.dispose ??= Symbol(); Symbol.asyncDispose ??= Symbol()',
-}
-
-/** Loads the package into a new sandbox after the code `setup`, and connects there. */
-async function sandbox(t, setup = '') {
+/** Loads the package into a new sandbox, and connects there. */
+async function sandbox(t) {
   const context = createContext({
     ...{ AbortController, DOMException, setTimeout, clearTimeout, setInterval, clearInterval },
     process: Object.create(process, { env: { value: {} }, once: { value() {} } }),
   })
-  runInContext(setup, context)
   const modules = new Map()
   function load(from, name) {
     const require = createRequire(from)
@@ -40,31 +33,29 @@ async function sandbox(t, setup = '') {
   return { client, connect, context }
 }
 
-for (const [kind, setup] of Object.entries(SETUPS)) {
-  test(`sandbox: g7 a call with a signal leaves no lock and no listener [${kind}]`, async (t) => {
-    const { client } = await sandbox(t, setup)
-    const { signal } = new AbortController()
-    assert.equal(await client.lock('a').using(() => 1, { signal }), 1)
-    const begin = () => Promise.reject(new Error('no database'))
-    const target = { dialect: 'postgresql', begin, execute: assert.fail }
-    const transaction = client.lock('a').transaction(target, assert.fail, { signal })
-    await assert.rejects(transaction, /no database/)
-    assert.equal((await client.inspect('a')).state, 'free')
-    assert.deepEqual(getEventListeners(signal, 'abort'), [])
-  })
+test('sandbox: g7 a call with a signal leaves no lock and no listener', async (t) => {
+  const { client } = await sandbox(t)
+  const { signal } = new AbortController()
+  assert.equal(await client.lock('a').using(() => 1, { signal }), 1)
+  const begin = () => Promise.reject(new Error('no database'))
+  const target = { dialect: 'postgresql', begin, execute: assert.fail }
+  const transaction = client.lock('a').transaction(target, assert.fail, { signal })
+  await assert.rejects(transaction, /no database/)
+  assert.equal((await client.inspect('a')).state, 'free')
+  assert.deepEqual(getEventListeners(signal, 'abort'), [])
+})
 
-  test(`sandbox: g7 a compiled using releases and closes [${kind}]`, async (t) => {
-    const { client, context } = await sandbox(t, setup)
-    const source = `async function work(client) {
+test('sandbox: g7 using releases and closes', async (t) => {
+  const { client, context } = await sandbox(t)
+  const source = `async function work(client) {
       await using closing = client
       { await using lease = await client.lock('a').acquire() }
       { using lease = client.lock('a').acquireSync({ timeout: 0 }) }
       return (await client.inspect('a')).state
     }`
-    runInContext(transformSync(source, { target: 'node20' }).code, context)
-    assert.deepEqual([await context.work(client), client.closed], ['free', true])
-  })
-}
+  runInContext(source, context)
+  assert.deepEqual([await context.work(client), client.closed], ['free', true])
+})
 
 test('sandbox: g2 an error of Node itself gets the loss as its cause', async (t) => {
   const { client } = await sandbox(t)

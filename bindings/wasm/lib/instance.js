@@ -29,8 +29,7 @@ class Instance {
   #timer
   #reply
   #panic
-  // Workers with an old compatibility date have no registry. Objects then end with the instance.
-  #registry = globalThis.FinalizationRegistry && new FinalizationRegistry((it) => this.#free(it))
+  #registry = new FinalizationRegistry((it) => this.#free(it))
 
   /** The error of all calls after a panic, which ends the instance. */
   failure
@@ -60,7 +59,7 @@ class Instance {
 
   /** Frees a handle once `owner` has been collected. */
   own(owner, handle) {
-    this.#registry?.register(owner, handle)
+    this.#registry.register(owner, handle)
   }
 
   /** Runs the core's tasks until they all wait, and sets the timer for the next turn. */

@@ -68,7 +68,7 @@ export const SCENARIOS = {
   busy: (url, name) =>
     withClient(url, async (client) => {
       const lease = await client.lock(name, { ttl: 1000 }).acquire()
-      for (const end = Date.now() + 1500; Date.now() < end; );
+      for (const end = Date.now() + 1500; Date.now() < end;);
       return [lease.held, lease.signal.aborted, await failure(() => lease.release())]
     }),
 

@@ -9,6 +9,8 @@ import { createRequire } from 'node:module'
 import { createClient } from '@libsql/client'
 import { PrismaMariaDb } from '@prisma/adapter-mariadb'
 import { PrismaPg } from '@prisma/adapter-pg'
+import { defineContract, postgres15, postgresDriver } from '@prisma/orm-postgres/contract-builder'
+import openPrisma8 from '@prisma/orm-postgres/runtime'
 import { sql } from 'drizzle-orm'
 import { drizzle as drizzleLibsql } from 'drizzle-orm/libsql'
 import { int, mysqlTable } from 'drizzle-orm/mysql-core'
@@ -76,6 +78,27 @@ export const LIBRARIES = {
       commit: (tx) => tx.$executeRaw`COMMIT`,
       fail: (tx) => tx.product.create({ data: DUPLICATE }),
       close: () => prisma.$disconnect().then(() => pool.end()),
+    }
+  },
+
+  'Prisma 8'(database) {
+    const requiredCapabilities = [...postgres15, ...postgresDriver]
+    const contract = defineContract({ requiredCapabilities }, ({ field, model, type }) => {
+      const number = () => field.column(type.Int())
+      const fields = { id: number().id(), stock: number(), sold: number() }
+      return { models: { Product: model('Product', { fields }).sql({ table: 'product' }) } }
+    })
+    const pool = openPool(database)
+    const db = openPrisma8({ contract, pg: pool })
+    const run = (tx, statement) => tx.execute(statement.affectedCount().build())
+    return {
+      names: { db },
+      outside: db,
+      read: async (tx) => (await tx.orm.public.Product.first({ id })).stock,
+      sell: (tx) => run(tx, tx.raw.sql`UPDATE product SET stock = 0, sold = sold + 1`),
+      commit: (tx) => run(tx, tx.raw.sql`COMMIT`),
+      fail: (tx) => tx.orm.public.Product.create(DUPLICATE),
+      close: () => db.close().then(() => pool.end()),
     }
   },
 

@@ -4,6 +4,14 @@
 import { eq } from 'drizzle-orm'
 
 export const SALES = {
+  'Prisma 8'() {
+    return async (tx) => {
+      const product = tx.orm.public.Product.where({ id: 123 })
+      const { stock } = await product.first()
+      if (stock > 0) await product.updateFirst({ stock: stock - 1 })
+    }
+  },
+
   Drizzle({ product }) {
     return async (tx) => {
       const [{ stock }] = await tx.select().from(product).where(eq(product.id, 123))
