@@ -1,13 +1,13 @@
-# `make test-versions`: the oldest and the newest servers and runtimes that conda-forge and Maven
-# Central have, within the versions that fencelock supports. VERSIONS=redis-7.4.7 selects others.
+# `make test-versions`: the oldest servers, frameworks and runtimes that the package sources have,
+# within the versions that fencelock supports, and Valkey. VERSIONS=redis-7.4.7 selects others.
 
-VERSIONS := redis-6.2.5 redis-8.8.0 valkey-9.0.3 valkey-9.1.0 mongodb-5.0.3 mongodb-8.3.7 \
-	zookeeper-3.6.0 zookeeper-3.9.6 python-3.10.0 python-3.15.1 node-20.9.0 node-26.10.0 java-8 java-25 \
-	sqlalchemy-1.4 sqlalchemy-2.0.23 sqlalchemy-2.1 django-4.2 django-6 oldest-pypi oldest-npm
+VERSIONS := redis-6.2.5 redis-7.0 valkey-9.0.3 valkey-9.1.0 mongodb-5.0.3 zookeeper-3.6.0 zookeeper-3.8.6 \
+	postgresql-13.2 mysql-8.0.33 boot-3 node-26.1.0 python-3.15.0 \
+	sqlalchemy-1.4 sqlalchemy-2.0.23 django-4.2 oldest-pypi oldest-npm
 VERSION_STEPS = $(VERSIONS:%=version-%)
 VERSION_FOLDER = $(CURDIR)/target/tools/$@
 
-test-versions: tools-redis tools-postgresql tools-mariadb tools-zookeeper $(call needs,rust-tests dev-python dev-node dev-java) ## the oldest and newest servers and runtimes
+test-versions: tools-redis tools-postgresql tools-mariadb tools-zookeeper $(call needs,rust-tests dev-python dev-node dev-java) ## the oldest servers, frameworks and runtimes
 	@mkdir -p $(LOGS) && rm -rf target/test-logs/version-*
 	@$(MAKE) -j2 $(VERSION_STEPS:%=logged-%)
 	@tests/scripts/summary.py $(LOGS) $(VERSION_STEPS)
@@ -49,6 +49,20 @@ version-zookeeper-%:
 	tests/scripts/tools.sh zookeeper-jars $(VERSION_FOLDER) -Dzookeeper.version=$*
 	$(call $(if $(filter 3.6.0,$*),conformance,try-server),zookeeper,partitions::g2_a_lease_and_a_waiter_outlive_the_death_of_the_leader)
 
+# Runs the fence's tests of the drivers for one database: $(call try-database,SERVER)
+try-database = cd bindings/python && FENCELOCK_TEST_TIER=all $(SERVERS) redis,$(1) $(VENV)/python -m pytest \
+	--junitxml=$(REPORTS)/pytest.xml tests/test_scenarios.py tests/test_transaction_drivers.py -k '$(1)'
+
+version-postgresql-%: export FENCELOCK_TEST_POSTGRES = $(VERSION_FOLDER)/bin/postgres
+version-postgresql-%:
+	$(call fetch-version,postgresql)
+	$(call try-database,postgresql)
+
+version-mysql-%: export FENCELOCK_TEST_MYSQLD = $(VERSION_FOLDER)/bin/mysqld
+version-mysql-%:
+	$(call fetch-version,mysql-server)
+	$(call try-database,mysql)
+
 # The other Python tests need libraries that not every version has. pytest 9 fails on Python 3.10.0.
 version-python-%:
 	$(call fetch-version,python)
@@ -84,17 +98,16 @@ version-oldest-pypi: tools-mongodb tools-mysql
 		--junitxml=$(REPORTS)/pytest.xml $(patsubst %,tests/test_%.py,diagnostics eventlet gevent loop_in_greenlet prometheus redis_clients scenarios transaction_drivers) \
 		-k 'not ($(NOT_WITH_OLDEST))'
 
-# Runs in a copy of the two packages, so that their imports find the old libraries.
+# Runs in a copy of the package, so that its imports find the oldest OpenTelemetry.
 version-oldest-npm:
-	@mkdir -p $(REPORTS) $(VERSION_FOLDER)/{node/tests,wasm}
-	cp -R bindings/node/{lib,index.*,fencelock.*.node} $(VERSION_FOLDER)/node/
-	cp bindings/node/tests/{diagnostics.test,package.test,support}.mjs $(VERSION_FOLDER)/node/tests/
-	cp bindings/wasm/{package.json,api.d.mts} $(VERSION_FOLDER)/wasm/
-	echo {} >$(VERSION_FOLDER)/node/package.json
-	cd $(VERSION_FOLDER)/node && npm install --no-audit --no-fund typescript@5.2.2 ioredis@5 \
-		@opentelemetry/{api@1.3.0,{sdk-metrics,sdk-trace-base,context-async-hooks}@1.8.0}
-	cp bindings/node/package.json $(VERSION_FOLDER)/node/
-	cd $(VERSION_FOLDER)/node && FENCELOCK_TEST_TIER=all node --test --test-name-pattern='OpenTelemetry|trace|types resolve' \
+	@mkdir -p $(REPORTS) $(VERSION_FOLDER)/tests
+	cp -R bindings/node/{lib,index.*,fencelock.*.node} $(VERSION_FOLDER)/
+	cp bindings/node/tests/{diagnostics.test,support}.mjs $(VERSION_FOLDER)/tests/
+	echo {} >$(VERSION_FOLDER)/package.json
+	cd $(VERSION_FOLDER) && npm install --no-audit --no-fund ioredis@6.2.0 \
+		@opentelemetry/{api@1.3.0,{sdk-metrics,context-async-hooks,sdk-trace@npm:@opentelemetry/sdk-trace-base}@1.8.0}
+	cp bindings/node/package.json $(VERSION_FOLDER)/
+	cd $(VERSION_FOLDER) && FENCELOCK_TEST_TIER=all node --test --test-name-pattern='OpenTelemetry|trace' \
 		--test-reporter=junit --test-reporter-destination=$(REPORTS)/node.xml tests/*.test.mjs
 
 version-node-%:
@@ -103,7 +116,5 @@ version-node-%:
 	cd bindings/node && PATH="$(VERSION_FOLDER)/bin:$$PATH" $(SERVERS) redis,postgresql npm test -- \
 		--test-reporter=junit --test-reporter-destination=$(REPORTS)/node.xml
 
-# The binding's own tests need Java 17, so this uses the starter's tests, on a fitting Spring Boot.
-version-java-%:
-	$(SERVERS) redis,postgresql $(MVN_TEST) -Dmaven.main.skip -DskipTests $(call on-jdk,$*) \
-		-Pspring-tests,boot$(if $(filter 8 11,$*),2,4) test
+version-boot-%:
+	$(SERVERS) redis,postgresql $(MAKE) REPORTS=$(REPORTS) spring-boot$*

@@ -12,12 +12,13 @@ jobs:
   test-all:
     runs-on: ubuntu-24.04
     timeout-minutes: 180
-    # As root on Debian 12, make installs every server. The servers keep their data in /dev/shm.
+    # As root on Debian, make installs every server. The servers keep their data in /dev/shm.
     container:
-      image: rust:bookworm
+      image: gcc:16
       options: --init --shm-size=4g
     steps:
-      - uses: actions/checkout@v5
+      - run: apt-get update && apt-get install -y rustup
+      - uses: actions/checkout@v7
         with: { persist-credentials: false }
       - uses: ./.github/actions/rust
       # GitHub changes HOME, but Maven keeps using /root.
@@ -26,7 +27,7 @@ jobs:
           git config --global --add safe.directory "$PWD"
           make test-all
           make test-mongodb-aws node
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: failure()
         with: { name: test-logs, path: target/test-logs }
 
@@ -35,7 +36,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with: { persist-credentials: false }
       - uses: ./.github/actions/rust
       - run: |
@@ -47,7 +48,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with: { persist-credentials: false }
       # The package needs nothing at run time, so this checks its optional peer and its tools.
       - run: npm audit --package-lock-only
@@ -57,15 +58,15 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with: { persist-credentials: false }
-      - uses: actions/setup-java@v5
-        with: { distribution: temurin, java-version: 17 }
+      - uses: actions/setup-java@v6
+        with: { distribution: temurin, java-version: 25 }
       # Only Kotlin's jar brings libraries along. The Java jar and the starter compile against the oldest
       # versions that they support, whose advisories would fail every run, but use those of the application.
       - run: >-
-          mvn --batch-mode -f bindings/java/kotlin -Dcyclonedx.skipNotDeployed=false
-          org.cyclonedx:cyclonedx-maven-plugin:2.9.1:makeBom
-      - uses: google/osv-scanner-action/osv-scanner-action@9a498708959aeaef5ef730655706c5a1df1edbc2 # v2.3.8
+          mvn --batch-mode -itr -f bindings/java/kotlin -Dcyclonedx.skipNotDeployed=false
+          org.cyclonedx:cyclonedx-maven-plugin:2.9.3:makeBom
+      - uses: google/osv-scanner-action/osv-scanner-action@b063649de1d90608953d3544d68935524358a428 # v2.8.1
         with:
           scan-args: --lockfile=bindings/java/kotlin/target/bom.json

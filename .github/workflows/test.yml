@@ -14,14 +14,15 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with: { persist-credentials: false }
       - uses: ./.github/actions/rust
-      - uses: actions/setup-java@v5
-        with: { distribution: temurin, java-version: 17, cache: maven }
-      - run: sudo apt-get update && sudo apt-get install -y libjansson-dev
+      - uses: actions/setup-java@v6
+        with: { distribution: temurin, java-version: 25, cache: maven }
+      # The default compiler of this runner is too old for C23.
+      - run: sudo apt-get update && sudo apt-get install -y libjansson-dev && sudo ln -s /usr/bin/gcc-14 /usr/local/bin/cc
       - run: .ci/run
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: failure()
         with: { name: test-logs, path: target/test-logs }
 
@@ -30,12 +31,11 @@ jobs:
     runs-on: macos-15
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with: { persist-credentials: false }
       - uses: ./.github/actions/rust
-      # For this version, all libraries of the tests have wheels.
-      - uses: actions/setup-python@v6
-        with: { python-version: "3.13" }
+      - uses: actions/setup-python@v7
+        with: { python-version: "3.15" }
       - run: brew install redis
       - run: |
           python3 -m venv .venv
@@ -49,6 +49,27 @@ jobs:
         run: ../../target/debug/testkit run redis ../../.venv/bin/pytest -m slow tests/test_{fork,app_servers}.py
         working-directory: bindings/python
 
+  # No package source has a current Python or Java for Wine. These commands skip the cases that need a server.
+  conformance-on-windows:
+    runs-on: windows-2025
+    timeout-minutes: 60
+    defaults:
+      run:
+        shell: bash
+    steps:
+      - uses: actions/checkout@v7
+        with: { persist-credentials: false }
+      - uses: ./.github/actions/rust
+      - uses: actions/setup-python@v7
+        with: { python-version: "3.15" }
+      - uses: actions/setup-java@v6
+        with: { distribution: temurin, java-version: 25, cache: maven }
+      - run: pip install -c tests/constraints.txt './bindings/python[test]' --config-settings=build-args='--profile=dev --locked'
+      - run: pytest tests/test_conformance.py
+        working-directory: bindings/python
+      - if: ${{ !cancelled() }}
+        run: mvn -B -itr -f bindings/java -pl fencelock test -Dcargo.profile=dev -Dtest=ConformanceTest
+
   # macOS and Windows also run the demo here, and try their packages below.
   demo:
     strategy:
@@ -58,7 +79,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 30
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with: { persist-credentials: false }
       - uses: ./.github/actions/rust
       - run: cargo run --locked -p fencelock-examples --bin flash_sale

@@ -102,7 +102,7 @@ echo "== all platforms"
 
 # `private` keeps `npm publish` from publishing the binding's own folder, which has one platform.
 cp -R bindings/node/{LICENSE,README.md,package.json,index.*,lib} "$scratch/node/"
-(cd "$scratch/node" && npm pkg delete private scripts napi devDependencies)
+(cd "$scratch/node" && npm pkg delete private scripts napi devDependencies allowScripts //)
 npm pack --silent --pack-destination "$out" "$scratch/node"
 
 # The libraries of all platforms are built already, and archive.py adds them to the jar.

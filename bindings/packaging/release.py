@@ -220,7 +220,7 @@ def missing_platforms(packages: Path) -> Iterator[str]:
             "the jar": (jar, f"dev/fencelock/native/{platform}/*fencelock_java.*"),
             **({"Kotlin's jar": (kotlin, f"{jna}/*fencelock_uniffi.*")} if jna else {}),
             "the npm package": (npm, f"package/fencelock.{node}.node"),
-            "the wheels": (packages, f"fencelock-{VERSION}-*-abi3-{wheel}.whl"),
+            "the wheels": (packages, f"fencelock-{VERSION}-*-abi3.abi3t-{wheel}.whl"),
             "the C archives": (packages, f"fencelock-c-{VERSION}-{platform}.tar.gz"),
             "the CLI's archives": (packages, f"fencelock-cli-{VERSION}-{platform}.tar.gz"),
         }

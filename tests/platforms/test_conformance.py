@@ -13,10 +13,10 @@ from platforms import ROOT, program
 
 Object = dict[str, Any]
 
-WINDOWS = ["windows/rust", "windows/python3.11", "windows/node", "windows/java"]
+WINDOWS = ["windows/rust", "windows/python3.15", "windows/node", "windows/java"]
 LINUX = [
-    *("linux/python3.10", "linux/python3.14t"),
-    *("aarch64/rust", "aarch64/python3.11", "aarch64/node"),
+    "linux/python3.15t",
+    *("aarch64/rust", "aarch64/python3.15", "aarch64/node"),
     *("musl/rust", "musl/node", "musl-aarch64/rust", "musl-aarch64/node"),
 ]
 WASM = ["wasm/node", "wasm/deno", "wasm/bun", "wasm/workerd", "wasi/rust"]

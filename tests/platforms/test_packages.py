@@ -10,7 +10,7 @@ import pytest
 from platforms import HERE, PACKAGES, PLATFORMS, ROOT, package, program
 
 FOREIGN = ["aarch64", "musl", "musl-aarch64", "windows"]
-PYTHONS = ["linux/python3.10", "linux/python3.14t", "aarch64/python3.11", "windows/python3.11"]
+PYTHONS = ["linux/python3.15", "linux/python3.15t", "aarch64/python3.15", "windows/python3.15"]
 PROGRAMS = [
     *(f"{system}/{language}" for system in FOREIGN for language in ("rust", "node", "c")),
     *PYTHONS,
@@ -63,7 +63,7 @@ def test_one_jar_has_the_library_of_every_platform() -> None:
 @pytest.mark.parametrize("processor", ["x86_64", "aarch64"])
 def test_the_wheel_for_musl_needs_no_other_library(processor: str) -> None:
     """No package source has a Python for musl, so nothing here can import these wheels."""
-    wheel = package(f"fencelock-*-cp310-abi3-musllinux_1_2_{processor}.whl")
+    wheel = package(f"fencelock-*-cp315-abi3.abi3t-musllinux_1_2_{processor}.whl")
     with zipfile.ZipFile(wheel) as files:
         (module,) = [name for name in files.namelist() if name.endswith(".so")]
         assert b"GLIBC_2" not in files.read(module)

@@ -1,4 +1,4 @@
-"""A Windows Python, an aarch64 C program, a Linux Java and a Worker share one sale."""
+"""A Windows C program, an aarch64 Python, a Linux Java and a Worker share one sale."""
 
 import threading
 from collections import Counter
@@ -9,7 +9,7 @@ from itertools import pairwise
 from conftest import Worker
 from platforms import HANG_TIMEOUT, program
 
-PROCESSES = ["windows/python3.11", "aarch64/c", "linux/java"]
+PROCESSES = ["windows/c", "aarch64/python3.15", "linux/java"]
 STOCK = 400
 
 

@@ -200,4 +200,10 @@ def test_the_types_resolve() -> None:
     (wasm_folder() / "use.mts").write_text(source)
     modules = ROOT / "bindings/node/node_modules"
     options = ["--noEmit", "--strict", "--module", "nodenext", "--target", "esnext", "--typeRoots"]
-    call(wasm_folder(), modules / ".bin/tsc", *options, modules / "@types", "use.mts")
+    call(
+        wasm_folder(),
+        modules / "@typescript/native/bin/tsc",
+        *options,
+        modules / "@types",
+        "use.mts",
+    )

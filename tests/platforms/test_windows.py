@@ -27,7 +27,7 @@ def command(*words: str, code: int = 0) -> str:
 
 
 @contextmanager
-def running_family(url: str, name: str) -> Iterator["subprocess.Popen[str]"]:
+def running_family(url: str, name: str) -> Iterator[subprocess.Popen[str]]:
     """Yields fencelock while it runs FAMILY. Then waits until all three processes have ended."""
     words = ["--url", url, "run", "--ttl", "3", name, "--", PYTHON, "-c", FAMILY]
     with program("windows/command").start(*words) as process:

@@ -29,6 +29,9 @@ echo "== Python"
 $python -m venv venv
 "$(dirname venv/*/activate)/python" -m pip install --quiet --no-index --only-binary :all: --find-links "$packages" fencelock
 "$(dirname venv/*/activate)/python" program.py contend "$url" try | grep '"count": 200'
+"$(dirname venv/*/activate)/python" program.py cancel "$url" try | grep LockLost
+"$(dirname venv/*/activate)/python" program.py exit "$url" try
+is_free
 
 echo "== Node and WebAssembly"
 echo '{}' >package.json
@@ -41,14 +44,25 @@ echo "== Java"
 cp "$packages"/fencelock-[0-9]*[0-9].jar fencelock.jar
 : >turns
 # One round, with a limit of one holder, a ttl of 30 s and no work.
-java -cp fencelock.jar Peer.java "$url" try 1 turns 1 30000 0 </dev/null
+run_java() {
+    java --enable-native-access=ALL-UNNAMED -Dfencelock.tmpdir=copies -cp fencelock.jar Peer.java "$url" try 1 turns 1 30000 0 </dev/null
+}
+mkdir copies
+run_java
 is_free
+# Windows can't delete a loaded library, so the next run deletes that copy.
+if [[ $platform == windows-* ]]; then
+    first=$(ls copies)
+    touch -t 202001010000 "copies/$first"
+    run_java
+    [[ ! -e copies/$first ]] || exit 1
+fi
 
 echo "== C"
 tar -xzf - <"$(echo "$packages"/fencelock-c-*[0-9]-"$platform".tar.gz)"
 prefix=$(echo "$PWD"/fencelock-c-*)
 cat >CMakeLists.txt <<'CMAKE'
-cmake_minimum_required(VERSION 3.21)
+cmake_minimum_required(VERSION 4.4)
 project(try C)
 find_package(fencelock REQUIRED)
 foreach(library fencelock fencelock_static)

@@ -10,11 +10,11 @@ runs:
   using: composite
   steps:
     # A newer clippy has new warnings, which fail `make lint`. This overrides rust-toolchain.toml.
-    - run: echo RUSTUP_TOOLCHAIN=1.95.0 >>"$GITHUB_ENV"
+    - run: echo RUSTUP_TOOLCHAIN=1.100.1 >>"$GITHUB_ENV"
       shell: bash
     - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --no-self-update --profile minimal --component clippy,rustfmt
       shell: bash
-    - uses: Swatinem/rust-cache@6323deb102c322ba6fcbdcafc7e3dddab59af2b6 # v2.9.2
+    - uses: Swatinem/rust-cache@d1527c8f67ef9af357290475d4af4b0fab8f12e0 # v2.9.3
       with:
         key: ${{ inputs.key }}
         cache-on-failure: true

@@ -109,14 +109,13 @@ def test_a_missing_server_is_named_and_only_fails_ci(tmp_path: Path, server: str
     assert bool(status) == bool(ci)
 
 
-def on_a_mac(folder: Path, macos: str, rust: str | None) -> dict[str, str]:
+def on_a_mac(folder: Path, rust: str | None) -> dict[str, str]:
     """Makes a clone with the real tools.sh. Each program that could fetch only leaves a trace."""
     clone(folder)
     for name in ("Cargo.toml", "tests/scripts/tools.sh"):
         shutil.copy(ROOT / name, folder / name)
     stubs = {
         "uname": "echo Darwin",
-        "sw_vers": f"echo {macos}",
         "cargo": f"echo cargo {rust}" if rust else "exit 127",
         **dict.fromkeys(["cc", "javac", "node"], ""),
         **dict.fromkeys(["apt-get", "micromamba"], f"touch {folder}/fetched"),
@@ -129,38 +128,48 @@ def on_a_mac(folder: Path, macos: str, rust: str | None) -> dict[str, str]:
 
 @pytest.mark.parametrize("target", ["demo", "python", "node", "java", "uniffi", "cli", "dist"])
 def test_a_mac_without_rust_fetches_nothing_and_names_rustup(tmp_path: Path, target: str) -> None:
-    status, output = run(tmp_path, "make", target, **on_a_mac(tmp_path, "15.7", rust=None))
+    status, output = run(tmp_path, "make", target, **on_a_mac(tmp_path, rust=None))
     assert status and "with rustup" in output, output
     assert not (tmp_path / "fetched").exists()
 
 
-@pytest.mark.parametrize(
-    ("macos", "rust", "needed"),
-    [
-        ("26.1", "1.94.1", "1.95"),
-        ("26.1", "1.95.0", None),
-        ("27.0", "1.97.1", "1.98"),
-        ("27.0", "1.98.0", None),
-    ],
-)
-def test_a_mac_needs_a_rust_whose_libraries_it_can_load(
-    tmp_path: Path, macos: str, rust: str, needed: str | None
-) -> None:
-    status, output = run(tmp_path, "make", "tools-rust", **on_a_mac(tmp_path, macos, rust))
-    assert re.findall(r"install Rust (\S+) or later", output) == ([needed] if needed else [])
-    assert bool(status) == bool(needed)
+@pytest.mark.parametrize("rust", ["1.96.0", "1.99.1", "1.100.0", "1.101.0"])
+def test_a_mac_only_prints_something_if_its_rust_is_too_old(tmp_path: Path, rust: str) -> None:
+    status, output = run(tmp_path, "make", "tools-rust", **on_a_mac(tmp_path, rust))
+    if rust.startswith("1.9"):
+        assert status and "install Rust 1.100 or later" in output
+    else:
+        assert (status, output) == (0, "")
     assert not (tmp_path / "fetched").exists()
 
 
-@pytest.mark.parametrize("macos", ["15.7", "26.1", "27.0"])
-def test_a_mac_that_has_its_tools_prints_nothing(tmp_path: Path, macos: str) -> None:
-    assert run(tmp_path, "make", "tools-rust", **on_a_mac(tmp_path, macos, "1.98.0")) == (0, "")
+def test_linux_takes_no_rust_that_is_too_old(tmp_path: Path) -> None:
+    path = on_a_mac(tmp_path, "1.96.0")
+    script(tmp_path / "bin/uname", "echo Linux")
+    script(tmp_path / "bin/micromamba", 'echo "$@" >asked; exit 1')
+    status, output = run(tmp_path, "make", "tools-rust", **path)
+    assert status and "with rustup" in output
+    assert (tmp_path / "asked").read_text().endswith(" rust>=1.100\n")
 
 
-@pytest.mark.parametrize("jdk", ["11", "11.0.29", "17", "17.0.15", "27"])
-def test_each_release_of_a_jdk_from_17_is_accepted(tmp_path: Path, jdk: str) -> None:
-    path = on_a_mac(tmp_path, "26.1", "1.98.0")
-    is_new = int(jdk[:2]) >= 17
+def test_lint_skips_each_target_that_rustup_cannot_add(tmp_path: Path) -> None:
+    file = clone(tmp_path) / "tests/scripts/check-targets.sh"
+    shutil.copy(ROOT / file.relative_to(tmp_path), file)
+    script(tmp_path / "bin/rustc", "echo missing")
+    script(tmp_path / "bin/rustup", 'echo "$@" | grep -q windows')
+    script(tmp_path / "bin/cargo", 'echo "checked $5"')
+    status, output = run(tmp_path, file, PATH=f"{tmp_path}/bin:{os.environ['PATH']}")
+    assert status == 0 and re.findall(r"^(\w+) (\w+)", output, re.MULTILINE) == [
+        ("SKIPPED", "wasm32"),
+        ("SKIPPED", "aarch64"),
+        ("checked", "x86_64"),
+    ]
+
+
+@pytest.mark.parametrize("jdk", ["17", "24.0.2", "25", "25.0.3", "27"])
+def test_each_release_of_a_jdk_from_25_is_accepted(tmp_path: Path, jdk: str) -> None:
+    path = on_a_mac(tmp_path, "1.100.0")
+    is_new = int(jdk[:2]) >= 25
     script(tmp_path / "bin/mvn", "")
     script(
         tmp_path / "bin/javac",
@@ -178,15 +187,25 @@ def test_maven_only_gets_a_java_home_that_can_build_the_jars(tmp_path: Path, fit
     assert run(folder, "make", "tools-java", JAVA_HOME=str(home))[1] == f"{home if fits else ''}\n"
 
 
-@pytest.mark.parametrize("maven", ["3.5.4", "3.6.2", "3.6.3", "3.10.0", "4.0.0"])
-def test_linux_replaces_an_old_maven_even_if_apt_keeps_it(tmp_path: Path, maven: str) -> None:
-    path = on_a_mac(tmp_path, "", None)
+@pytest.mark.parametrize("maven", ["3.6.3", "3.9.16", "3.10.0", "4.0.0"])
+def test_linux_replaces_an_old_maven(tmp_path: Path, maven: str) -> None:
+    path = on_a_mac(tmp_path, None)
     script(tmp_path / "bin/uname", "echo Linux")
-    script(tmp_path / "bin/mvn", f"echo Apache Maven {maven}")
-    script(tmp_path / "package/bin/mvn", "echo Apache Maven 3.9.0")
-    script(tmp_path / "bin/micromamba", 'cp -r package "$5"')
+    script(tmp_path / "package/bin/mvn", "echo Apache Maven 3.10.3")
+    unpack = 'for word; do last=$word; done; cp -r package "${last#*=}"'
+    script(
+        tmp_path / "bin/mvn", f'[ "$1" = --version ] || {{ {unpack}; }}; echo Apache Maven {maven}'
+    )
     assert run(tmp_path, "make", "tools-java", **path)[0] == 0
-    assert (tmp_path / "target/tools/bin/mvn").exists() == (maven in ("3.5.4", "3.6.2"))
+    assert (tmp_path / "target/tools/bin/mvn").exists() == (maven in ("3.6.3", "3.9.16"))
+
+
+def test_an_environment_is_fetched_again_if_its_packages_change(tmp_path: Path) -> None:
+    path = on_a_mac(tmp_path, None)
+    script(tmp_path / "bin/micromamba", 'mkdir "$5" && echo "$9" >>asked')
+    for package in ("redis-server=7.0", "redis-server=7.0", "redis-server=8.8"):
+        run(tmp_path, "tests/scripts/tools.sh", "conda", tmp_path / "target/redis", package, **path)
+    assert (tmp_path / "asked").read_text().split() == ["redis-server=7.0", "redis-server=8.8"]
 
 
 def test_a_folder_whose_name_is_not_ascii_gets_a_locale_for_the_jvm(tmp_path: Path) -> None:
@@ -215,28 +234,28 @@ def test_the_pages_are_found_without_git(tmp_path: Path, monkeypatch: pytest.Mon
     assert pages.files("*.md") == ["core/README.md"]
 
 
-@pytest.mark.parametrize("python", ["3.11.0", "3.15.9", "3.16.0a1", "3.20.1"])
+@pytest.mark.parametrize("python", ["3.14.8", "3.15.9", "3.16.0a1", "3.20.1"])
 def test_only_the_pinned_packages_limit_the_version_of_python(tmp_path: Path, python: str) -> None:
-    path = on_a_mac(tmp_path, "26.1", "1.98.0")
+    path = on_a_mac(tmp_path, "1.100.0")
     script(tmp_path / "bin/python3", f"echo Python {python}")
     for program in ("node", "npm", "redis-server", "redis-cli", "mongod", "postgres"):
         script(tmp_path / "bin" / program, "echo 26.0.0")
     others = [f"tools-{group}" for group in ("rust", "node", "redis", "mongodb", "postgresql")]
     assert run(tmp_path, "make", *others, **path) == (0, "")
-    fits = python.startswith(("3.11", "3.15"))
+    fits = python.startswith("3.15")
     status, output = run(tmp_path, "make", "tools-python", **path)
-    assert (status == 0, "Python 3.11 to 3.15" not in output) == (fits, fits), output
+    assert (status == 0, "need Python 3.15" not in output) == (fits, fits), output
     assert not (tmp_path / "fetched").exists()
 
 
 def test_linux_fetches_a_python_that_fits_the_pins(tmp_path: Path) -> None:
-    path = on_a_mac(tmp_path, "", None)
+    path = on_a_mac(tmp_path, None)
     script(tmp_path / "bin/uname", "echo Linux")
     script(tmp_path / "bin/python3", "echo Python 3.16.0")
-    script(tmp_path / "package/bin/python3", "echo Python 3.11.0")
+    script(tmp_path / "package/bin/python3", "echo Python 3.15.0")
     script(tmp_path / "bin/micromamba", 'cp -r package "$5"')
     assert run(tmp_path, "make", "tools-python", **path)[0] == 0
-    assert run(tmp_path, "target/tools/bin/python3") == (0, "Python 3.11.0\n")
+    assert run(tmp_path, "target/tools/bin/python3") == (0, "Python 3.15.0\n")
     assert not (tmp_path / "fetched").exists()
 
 
@@ -247,7 +266,7 @@ def test_the_constraints_pin_each_python_package_that_make_installs() -> None:
     project = tomllib.loads((ROOT / "bindings/python/pyproject.toml").read_text())["project"]
     lines = (ROOT / "tests/requirements.txt").read_text().splitlines()
     lines += project["optional-dependencies"]["test"]
-    needed = [Requirement(line) for line in lines if not line.startswith("#")]
+    needed = [Requirement(line.partition("  #")[0]) for line in lines if not line.startswith("#")]
     for package in needed:
         installed = importlib.metadata.distribution(package.name)
         assert installed.version == pinned.get(canonicalize_name(package.name)), package

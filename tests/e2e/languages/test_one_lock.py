@@ -43,7 +43,7 @@ def programs(tmp_path_factory: pytest.TempPathFactory) -> dict[str, list[str]]:
     # pkg-config escapes each byte of a path that isn't ASCII.
     flags = [flag.encode("latin-1") for flag in shlex.split(printed.decode("latin-1"))]
     built = [str(folder / "peer"), f"-Wl,-rpath,{INSTALLED / 'lib'}"]
-    warnings = ["-std=c11", "-Wall", "-Wextra", "-Werror", "-pthread"]
+    warnings = ["-std=c23", "-Wall", "-Wextra", "-Werror", "-pthread"]
     subprocess.run(["cc", *warnings, HERE / "peer.c", *flags, "-o", *built], check=True)
     subprocess.run(["javac", "-cp", JAR, "-d", folder, HERE / "Peer.java"], check=True)
     return {

@@ -13,7 +13,7 @@ from conftest import ROOT, one
 
 ELF = b"\x7fELF"
 BINARIES = [
-    "*-abi3-*.whl",
+    "*.whl",
     "fencelock-[0-9]*.tgz",
     "fencelock-[0-9].[0-9].[0-9].jar",
     "fencelock-kotlin-[0-9].[0-9].[0-9].jar",
@@ -51,9 +51,11 @@ def oldest_c_library(dist: Path) -> tuple[int, int]:
 
 
 def test_wheel_is_of_the_stable_interface_and_names_its_platform(dist: Path) -> None:
-    wheel = one(dist, "*-abi3-*.whl")
+    wheel = one(dist, "*.whl")
     major, minor = oldest_c_library(dist)
-    assert "-cp310-abi3-manylinux" in wheel.name and f"manylinux_{major}_{minor}_" in wheel.name
+    assert (
+        "-cp315-abi3.abi3t-manylinux" in wheel.name and f"manylinux_{major}_{minor}_" in wheel.name
+    )
     tools = Path(sys.executable).parent
     for command in (["abi3audit", "--strict"], ["auditwheel", "show"]):
         ended = subprocess.run(
@@ -64,7 +66,7 @@ def test_wheel_is_of_the_stable_interface_and_names_its_platform(dist: Path) -> 
 
 
 def test_wheel_has_the_types_and_needs_no_other_package(dist: Path) -> None:
-    contents = files(one(dist, "*-abi3-*.whl"))
+    contents = files(one(dist, "*.whl"))
     assert {"fencelock/py.typed", "fencelock/_native.pyi"} <= contents.keys()
     assert not [name for name in contents if "test" in name]
     (metadata,) = [text.decode() for name, text in contents.items() if name.endswith("/METADATA")]
@@ -120,7 +122,7 @@ def test_checksums_name_every_file(dist: Path) -> None:
 
 
 def bills(dist: Path) -> dict[str, str]:
-    inside = files(one(dist, "*-abi3-*.whl"))
+    inside = files(one(dist, "*.whl"))
     (wheel,) = [text for name, text in inside.items() if name.endswith(".cyclonedx.json")]
     return {"wheel": wheel.decode()} | {f.name: f.read_text() for f in dist.glob("*.cdx.json")}
 

@@ -33,7 +33,7 @@ def quick_start(language: str, page: str, folder: Path) -> str:
 def test_wheel(dist: Path, workdir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     programs.run(workdir, sys.executable, "-m", "venv", "venv")
     python = workdir / "venv" / "bin" / "python"
-    wheel = one(dist, "*-abi3-*.whl")
+    wheel = one(dist, "*.whl")
     programs.run(workdir, python, "-m", "pip", "install", "--quiet", "--no-index", wheel)
     monkeypatch.setattr(programs, "INTERPRETER", python)
     quick_start("python", "bindings/python/README.md", workdir)
@@ -135,7 +135,7 @@ KOTLIN_POM = """<project>
 <modelVersion>4.0.0</modelVersion><artifactId>start</artifactId>
 <parent>
   <groupId>org.springframework.boot</groupId><artifactId>spring-boot-starter-parent</artifactId>
-  <version>{boot}</version><relativePath/>
+  <version>4.2.1</version><relativePath/>
 </parent>
 <dependencies>
   <dependency>
@@ -153,9 +153,8 @@ KOTLIN_POM = """<project>
 </project>"""
 
 
-@pytest.mark.parametrize("boot", ["3.5.9", "4.0.1", "4.1.0"])
 def test_kotlin_jar_with_the_kotlin_of_spring_boot(
-    dist: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, boot: str
+    dist: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Keeps the user's environment, because Maven needs its settings to download the compilers."""
     code = programs.of_this_run(pages.code("bindings/java/README.md", "kotlin", "Kotlin"))
@@ -166,16 +165,12 @@ def test_kotlin_jar_with_the_kotlin_of_spring_boot(
     (tmp_path / "src/Start.kt").write_text(f"{imports}\n{stubs}\n{main}\n")
     jar = one(dist, "fencelock-kotlin-[0-9].[0-9].[0-9].jar")
     (jna,) = re.findall(r"<artifactId>jna<.*\n.*", jar.with_suffix(".pom").read_text())
-    (tmp_path / "pom.xml").write_text(KOTLIN_POM.format(boot=boot, jar=jar, jna=jna))
+    (tmp_path / "pom.xml").write_text(KOTLIN_POM.format(jar=jar, jna=jna))
     monkeypatch.setattr(programs, "LIMIT", 900)
-    # The compiler of Kotlin 1.9 doesn't start on Java 25.
-    java = Path(programs.run(ROOT, "tests/scripts/tools.sh", "jdk", "17").splitlines()[0])
     maven = ["mvn", "-B", "-q", "-Dkotlin.compiler.daemon=false", "compile"]
-    start = ["org.codehaus.mojo:exec-maven-plugin:3.6.4:exec", f"-Dexec.executable={java}"]
+    start = ["org.codehaus.mojo:exec-maven-plugin:3.8.1:exec", "-Dexec.executable=java"]
     options = ["-Dexec.classpathScope=compile", "-Dexec.args=-cp %classpath StartKt"]
-    assert "done" in programs.run(
-        tmp_path, *maven, *start, *options, JAVA_HOME=str(java.parents[1])
-    )
+    assert "done" in programs.run(tmp_path, *maven, *start, *options)
 
 
 def test_c_archive(dist: Path, workdir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -191,7 +186,7 @@ def test_c_archive_by_cmake(dist: Path, workdir: Path) -> None:
         "int main(void) { puts(fencelock_version()); }\n"
     )
     (workdir / "CMakeLists.txt").write_text(
-        "cmake_minimum_required(VERSION 3.16)\nproject(clean C)\nfind_package(fencelock REQUIRED)\n"
+        "cmake_minimum_required(VERSION 4.4)\nproject(clean C)\nfind_package(fencelock REQUIRED)\n"
         "add_executable(main main.c)\ntarget_link_libraries(main fencelock::fencelock)\n"
     )
     programs.run(workdir, "cmake", "-S", ".", "-B", "build", f"-DCMAKE_PREFIX_PATH={prefix}")

@@ -1,11 +1,11 @@
 package dev.fencelock;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import java.io.File;
 import java.nio.file.Files;
 import java.util.Scanner;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
+import tools.jackson.databind.JsonNode;
 
 /** The Java program of the platform tests. tests/README.md describes its commands. */
 class Program {
@@ -46,7 +46,7 @@ class Program {
         } catch (Exception | AssertionError difference) {
             error = difference + ": " + difference.getCause();
         }
-        String name = testCase.get("name").asText();
+        String name = testCase.get("name").asString();
         System.out.println(
                 ConformanceTest.JSON.createObjectNode().put("name", name).put("error", error));
     }

@@ -74,10 +74,7 @@ def contend(url: str, name: str) -> None:
         work = [threads.submit(add) for _ in range(4)]
         for future in work + [threads.submit(asyncio.run, tasks()) for _ in range(2)]:
             future.result()
-    has_gil = True
-    if sys.version_info >= (3, 13):
-        has_gil = sys._is_gil_enabled()
-    print(json.dumps({"count": count[0], "loops": sorted(loops), "gil": has_gil}))
+    print(json.dumps({"count": count[0], "loops": sorted(loops), "gil": sys._is_gil_enabled()}))
 
 
 def cancel(url: str, name: str) -> None:
