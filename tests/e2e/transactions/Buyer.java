@@ -213,8 +213,8 @@ class Buyer {
     }
 
     private static String jdbcUrl(String url) {
-        String driver = url.startsWith("postgresql:") ? "postgresql" : "mariadb";
-        return "jdbc:" + driver + "://" + url.substring(url.indexOf('@') + 1) + "?user=shop";
+        String rest = "://" + url.substring(url.indexOf('@') + 1) + "?user=shop";
+        return url.startsWith("postgresql:") ? "jdbc:postgresql" + rest : "jdbc:mariadb" + rest + "&sslMode=disable";
     }
 
     private static DataSource shop(String url) throws SQLException {

@@ -7,7 +7,6 @@ import java.lang.reflect.Proxy;
 import java.net.URI;
 import java.nio.file.Files;
 import java.nio.file.Path;
-import java.nio.file.Paths;
 import java.sql.Connection;
 import java.sql.ResultSet;
 import java.sql.SQLException;
@@ -23,7 +22,7 @@ import org.sqlite.SQLiteDataSource;
 /** A database for a single test, with 100 units of a product and the table of the fences. */
 final class Shop implements AutoCloseable {
     private final String name = "t_" + UUID.randomUUID().toString().replace("-", "");
-    private final Path file = Paths.get(System.getProperty("java.io.tmpdir"), name + ".db");
+    private final Path file = Path.of(System.getProperty("java.io.tmpdir"), name + ".db");
     private final String kind;
 
     /** The kind of the server itself, which differs from {@link #kind} for PgBouncer. */
@@ -71,7 +70,7 @@ final class Shop implements AutoCloseable {
         String jdbc =
                 "jdbc:" + driver + "://" + url.getHost() + ":" + url.getPort() + path + "?user=" + url.getUserInfo();
         if (kind.equals("mariadb")) {
-            return new MariaDbDataSource(jdbc);
+            return new MariaDbDataSource(jdbc + "&sslMode=disable");
         } else if (kind.equals("mysql")) {
             MysqlDataSource mysql = new MysqlDataSource();
             mysql.setUrl(jdbc + "&sslMode=DISABLED");
