@@ -16,13 +16,10 @@
 
   <properties>
     <module.name>dev.fencelock.kotlin</module.name>
-    <kotlin.version>2.4.21</kotlin.version>
-    <!-- The oldest versions that the jar supports, which are those of Spring Boot 3.5. Kotlin 1.9 reads
-         classes up to the language version 2.0. `make test-uniffi` also runs with the newest libraries. -->
-    <kotlin.stdlib.version>1.9.25</kotlin.stdlib.version>
-    <coroutines.version>1.8.1</coroutines.version>
-    <kotlin.compiler.languageVersion>2.0</kotlin.compiler.languageVersion>
-    <kotlin.compiler.apiVersion>2.0</kotlin.compiler.apiVersion>
+    <kotlin.version>2.5.0</kotlin.version>
+    <!-- Spring Boot 4.2 chooses Kotlin 2.4 for its services, whose compiler and library must fit this jar. -->
+    <kotlin.compiler.languageVersion>2.4</kotlin.compiler.languageVersion>
+    <kotlin.compiler.apiVersion>2.4</kotlin.compiler.apiVersion>
     <!-- Otherwise the compiler's daemon keeps running after the build. -->
     <kotlin.compiler.daemon>false</kotlin.compiler.daemon>
     <!-- Keeps the native library out of the sources jar. -->
@@ -33,12 +30,12 @@
     <dependency>
       <groupId>org.jetbrains.kotlin</groupId>
       <artifactId>kotlin-stdlib</artifactId>
-      <version>${kotlin.stdlib.version}</version>
+      <version>${kotlin.version}</version>
     </dependency>
     <dependency>
       <groupId>org.jetbrains.kotlinx</groupId>
       <artifactId>kotlinx-coroutines-core</artifactId>
-      <version>${coroutines.version}</version>
+      <version>1.11.0</version>
     </dependency>
     <!-- uniffi's code calls the native library through JNA. -->
     <dependency>
@@ -54,7 +51,7 @@
     </dependency>
     <!-- Reads the conformance cases. -->
     <dependency>
-      <groupId>com.fasterxml.jackson.core</groupId>
+      <groupId>tools.jackson.core</groupId>
       <artifactId>jackson-databind</artifactId>
       <version>${jackson.version}</version>
       <scope>test</scope>
@@ -71,14 +68,11 @@
         <artifactId>kotlin-maven-plugin</artifactId>
         <version>${kotlin.version}</version>
         <configuration>
-          <jvmTarget>17</jvmTarget>
+          <jvmTarget>25</jvmTarget>
           <args>
             <!-- With a fixed compiler and a fixed API, a newer JDK brings no new warning. -->
-            <arg>-Xjdk-release=17</arg>
+            <arg>-Xjdk-release=25</arg>
             <arg>-Werror</arg>
-            <arg>-Xsuppress-version-warnings</arg>
-            <!-- Keeps `copy` as internal as the constructor. Kotlin 1.9 lacks the annotation for that. -->
-            <arg>-Xconsistent-data-class-copy-visibility</arg>
           </args>
         </configuration>
         <executions>

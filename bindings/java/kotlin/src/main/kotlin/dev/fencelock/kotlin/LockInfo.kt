@@ -24,6 +24,7 @@ import dev.fencelock.kotlin.ffi.LockState as FfiState
  * @property queue the server's waiters in queue order, followed by this client's local waiters;
  *   only the first ones if the server's queue is very long
  */
+@ConsistentCopyVisibility
 public data class LockInfo internal constructor(
     val name: String,
     val state: State,
@@ -74,6 +75,7 @@ public data class LockInfo internal constructor(
      * @property metadata the holder's metadata; null if none
      * @property trace the holder's trace context at the acquire, as a `traceparent` header
      */
+    @ConsistentCopyVisibility
     public data class Holder internal constructor(
         val state: State,
         val owner: String,
@@ -106,6 +108,7 @@ public data class LockInfo internal constructor(
      * @property metadata the waiter's metadata; null if none
      * @property trace the waiter's trace context, as a `traceparent` header
      */
+    @ConsistentCopyVisibility
     public data class Waiter internal constructor(
         val owner: String,
         val waiting: Duration,

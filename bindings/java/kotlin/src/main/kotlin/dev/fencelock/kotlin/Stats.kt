@@ -18,6 +18,7 @@ import kotlin.time.Duration.Companion.milliseconds
  * @property waitTime the wait times by outcome: `acquired`, `timeout`, `cancelled` or `unavailable`
  * @property useTime the hold times of the leases that have ended
  */
+@ConsistentCopyVisibility
 public data class Stats internal constructor(
     val group: String,
     val waiting: Long,
@@ -33,6 +34,7 @@ public data class Stats internal constructor(
      *
      * @property buckets the buckets, in ascending order
      */
+    @ConsistentCopyVisibility
     public data class Histogram internal constructor(val buckets: List<Bucket>) {
         /** The number of samples. */
         val count: Long get() = buckets.sumOf { it.count }
@@ -48,6 +50,7 @@ public data class Stats internal constructor(
      * @property count the number of samples
      * @property sum the sum of the samples
      */
+    @ConsistentCopyVisibility
     public data class Bucket internal constructor(val upTo: Duration?, val count: Long, val sum: Duration)
 
     internal companion object {
@@ -77,6 +80,7 @@ public data class Stats internal constructor(
  * @property text the consequence, in one sentence
  * @property remedy the command or setting that improves the guarantee; null if there is none
  */
+@ConsistentCopyVisibility
 public data class Guarantee internal constructor(
     val subject: String,
     val safety: String,

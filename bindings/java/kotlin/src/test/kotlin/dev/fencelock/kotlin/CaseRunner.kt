@@ -1,6 +1,5 @@
 package dev.fencelock.kotlin
 
-import com.fasterxml.jackson.databind.JsonNode
 import java.nio.file.Path
 import java.util.UUID
 import kotlin.time.Duration
@@ -21,6 +20,7 @@ import org.junit.jupiter.api.Assertions.assertEquals
 import org.junit.jupiter.api.Assertions.assertNull
 import org.junit.jupiter.api.Assertions.assertTrue
 import org.junit.jupiter.api.Assertions.fail
+import tools.jackson.databind.JsonNode
 
 /** The state of one conformance case, and the steps that change it. */
 internal class CaseRunner(backend: String, directory: Path, scope: CoroutineScope) {
@@ -31,7 +31,7 @@ internal class CaseRunner(backend: String, directory: Path, scope: CoroutineScop
             "force_close" to { client(it).forceClose() },
             "lock" to { lock(it) },
             "lock_all" to { step ->
-                locks[step.name] = client(step).lockAll(step["names"].map(JsonNode::asText), timeout = step.limit)
+                locks[step.name] = client(step).lockAll(step["names"].strings, timeout = step.limit)
             },
             "acquire" to { storeLease(it.name, lockOf(it).acquire(it.limit)) },
             "try_acquire" to { step ->
@@ -46,11 +46,11 @@ internal class CaseRunner(backend: String, directory: Path, scope: CoroutineScop
                 }
             },
             "await_acquire" to { step ->
-                val name = step["lease"].asText()
+                val name = step["lease"].asString()
                 storeLease(name, waiting.remove(name)!!.await())
             },
             "cancel_acquire" to { step ->
-                val wait = waiting.remove(step["lease"].asText())!!
+                val wait = waiting.remove(step["lease"].asString())!!
                 assertTrue(wait.isActive, "it had ended")
                 wait.cancelAndJoin()
             },
@@ -59,7 +59,7 @@ internal class CaseRunner(backend: String, directory: Path, scope: CoroutineScop
             "renew" to { lease(it).renew() },
             "detach" to { detached[it.name] = lease(it).detach() },
             "resume" to { step ->
-                val text = step["text"]?.asText() ?: detached.getValue(step["detached"].asText())
+                val text = step["text"]?.asString() ?: detached.getValue(step["detached"].asString())
                 storeLease(step.name, client(step).resume(text))
             },
             "check" to { lease(it).check() },
@@ -73,11 +73,11 @@ internal class CaseRunner(backend: String, directory: Path, scope: CoroutineScop
                 within(lease(it).remaining, it["at_least_ms"], it["at_most_ms"])
             },
             "token" to { step ->
-                val ours = tokens.getValue(step["lease"].asText())
-                step["greater_than"].forEach { assertTrue(ours > tokens.getValue(it.asText()), it.asText()) }
+                val ours = tokens.getValue(step["lease"].asString())
+                step["greater_than"].forEach { assertTrue(ours > tokens.getValue(it.asString()), it.asString()) }
             },
             "tokens" to { step ->
-                assertEquals(step["names"].map(JsonNode::asText), lease(step).tokens.keys.toList())
+                assertEquals(step["names"].strings, lease(step).tokens.keys.toList())
             },
             "inspect" to { assertInfo(it.path("shows"), inspectName(it)) },
             "wait_until" to { waitUntil(it) },
@@ -86,33 +86,35 @@ internal class CaseRunner(backend: String, directory: Path, scope: CoroutineScop
                     java.util.Arrays.compareUnsigned(a.toByteArray(), b.toByteArray())
                 }
                 val actual = client(step).list().map { it.name }.sortedWith(byBytes)
-                assertEquals(step.path("names").map(JsonNode::asText), actual)
+                assertEquals(step.path("names").strings, actual)
             },
             "force_release" to { step ->
-                val (client, name) = client(step) to step["name"].asText()
-                val token = step["token"]?.let { tokens[it.asText()] ?: it.asLong().toULong() }
+                val (client, name) = client(step) to step["name"].asString()
+                val token = step["token"]?.let { tokens[it.asString()] ?: it.asLong().toULong() }
                 expect(step, if (token == null) client.forceRelease(name) else client.forceRelease(name, token))
             },
             "sleep" to { delay(time(it["ms"])) },
             "stopwatch" to { stopwatches[it.name] = TimeSource.Monotonic.markNow() },
             "elapsed" to {
-                val actual = stopwatches.getValue(it["since"].asText()).elapsedNow()
+                val actual = stopwatches.getValue(it["since"].asString()).elapsedNow()
                 within(actual, it["at_least_ms"], it["at_most_ms"])
             },
             "redis" to { step ->
-                val words = step["arguments"].map(JsonNode::asText).toTypedArray()
-                redis(server("redis"), step["command"].asText(), prefix + step["name"].asText(), *words)
+                val words = step["arguments"].strings.toTypedArray()
+                redis(server("redis"), step["command"].asString(), prefix + step["name"].asString(), *words)
             },
         )
 
-        private val JsonNode.name: String get() = this["as"].asText()
+        private val JsonNode.strings: List<String> get() = values().map { it.asString() }
+
+        private val JsonNode.name: String get() = this["as"].asString()
 
         private val JsonNode.limit: Duration?
             get() = if (hasNonNull("timeout_ms")) time(this["timeout_ms"]) else null
 
         private fun time(millis: JsonNode): Duration {
-            if (millis.isTextual) {
-                assertEquals("max", millis.asText(), "no time that Kotlin has")
+            if (millis.isString) {
+                assertEquals("max", millis.asString(), "no time that Kotlin has")
                 // This is the greatest finite duration.
                 return (Long.MAX_VALUE / 2 - 1).milliseconds
             }
@@ -151,7 +153,7 @@ internal class CaseRunner(backend: String, directory: Path, scope: CoroutineScop
     /** Executes a step and checks its outcome. */
     suspend fun runStep(step: JsonNode) {
         try {
-            STEPS.getValue(step["do"].asText())(this, step)
+            STEPS.getValue(step["do"].asString())(this, step)
         } catch (error: FencelockException) {
             if (!step.has("error")) throw error
             assertError(step, error)
@@ -160,11 +162,11 @@ internal class CaseRunner(backend: String, directory: Path, scope: CoroutineScop
         assertTrue(!step.has("error"), "it succeeded")
     }
 
-    private fun client(step: JsonNode) = clients.getValue(step["client"].asText())
+    private fun client(step: JsonNode) = clients.getValue(step["client"].asString())
 
-    private fun lease(step: JsonNode) = leases.getValue(step["lease"].asText())
+    private fun lease(step: JsonNode) = leases.getValue(step["lease"].asString())
 
-    private fun lockOf(step: JsonNode) = locks.getValue(step["lock"].asText())
+    private fun lockOf(step: JsonNode) = locks.getValue(step["lock"].asString())
 
     private fun storeLease(name: String, lease: Lease) {
         tokens[name] = lease.token
@@ -174,28 +176,28 @@ internal class CaseRunner(backend: String, directory: Path, scope: CoroutineScop
     private suspend fun connect(step: JsonNode) {
         var to: String? = null
         if (!step.has("url") || !step["url"].isNull) {
-            to = if (step.has("url")) step["url"].asText() else url
-            if (step.has("query")) to = withQuery(to, step["query"].asText())
-            if (step.has("credentials")) to = to.replaceFirst("://", "://${step["credentials"].asText()}@")
+            to = if (step.has("url")) step["url"].asString() else url
+            if (step.has("query")) to = withQuery(to, step["query"].asString())
+            if (step.has("credentials")) to = to.replaceFirst("://", "://${step["credentials"].asString()}@")
         }
         val client = Fencelock.connect(
             to,
             connectTimeout = step["connect_timeout_ms"]?.let(::time),
             requestTimeout = step["request_timeout_ms"]?.let(::time),
-            prefix = step["prefix"]?.let(JsonNode::asText),
-            collection = step["collection"]?.let(JsonNode::asText),
-            root = step["root"]?.let(JsonNode::asText),
-            nodeLayout = step["node_layout"]?.let(JsonNode::asText),
+            prefix = step["prefix"]?.let(JsonNode::asString),
+            collection = step["collection"]?.let(JsonNode::asString),
+            root = step["root"]?.let(JsonNode::asString),
+            nodeLayout = step["node_layout"]?.let(JsonNode::asString),
         )
         allClients += client
         clients[step.name] = client
     }
 
     private fun lock(step: JsonNode) {
-        val unread = step["options"].map(JsonNode::asText).toMutableSet()
+        val unread = step["options"].strings.toMutableSet()
         fun option(key: String) = step[key].also { unread -= key }
         locks[step.name] = client(step).lock(
-            step["name"].asText(),
+            step["name"].asString(),
             ttl = option("ttl_ms")?.let(::time),
             renew = option("renew")?.asBoolean() ?: true,
             maxHold = option("max_hold_ms")?.let(::time),
@@ -203,15 +205,15 @@ internal class CaseRunner(backend: String, directory: Path, scope: CoroutineScop
             limit = option("limit")?.asInt(),
             fair = option("fair")?.asBoolean() ?: false,
             shared = option("shared")?.asBoolean() ?: false,
-            metadata = option("metadata")?.asText(),
-            group = option("group")?.asText(),
+            metadata = option("metadata")?.asString(),
+            group = option("group")?.asString(),
             timeout = option("timeout_ms")?.let { step.limit },
         )
         assertEquals(emptySet<String>(), unread, "unknown options")
     }
 
     private suspend fun inspectName(step: JsonNode): LockInfo {
-        val name = step["name"].asText()
+        val name = step["name"].asString()
         val info = client(step).inspect(name)
         assertEquals(name, info.name)
         return info
@@ -232,13 +234,13 @@ internal class CaseRunner(backend: String, directory: Path, scope: CoroutineScop
     // Checks.
 
     private fun assertError(step: JsonNode, error: FencelockException) {
-        assertEquals(step["error"].asText(), error.code, error.message)
+        assertEquals(step["error"].asString(), error.code, error.message)
         for (part in step.path("says")) {
-            assertTrue(part.asText() in error.message!!, error.message)
+            assertTrue(part.asString() in error.message!!, error.message)
         }
         for (part in step.path("hides")) {
             val shown = generateSequence<Throwable>(error) { it.cause }
-            assertTrue(shown.none { part.asText() in it.toString() }, "it shows what it must not")
+            assertTrue(shown.none { part.asString() in it.toString() }, "it shows what it must not")
         }
     }
 
@@ -249,25 +251,25 @@ internal class CaseRunner(backend: String, directory: Path, scope: CoroutineScop
     private fun assertInfo(key: String, expected: JsonNode, info: LockInfo) {
         val id = Regex("[0-9a-f]{32}")
         when (key) {
-            "state" -> assertEquals(expected.asText(), info.state.name.lowercase())
+            "state" -> assertEquals(expected.asString(), info.state.name.lowercase())
             "owner" -> when {
                 expected.isNull -> assertNull(info.owner)
-                expected.asText() == "id" -> assertTrue(id.matches(info.owner!!), info.owner)
-                else -> assertEquals(expected.asText(), info.owner)
+                expected.asString() == "id" -> assertTrue(id.matches(info.owner!!), info.owner)
+                else -> assertEquals(expected.asString(), info.owner)
             }
-            "token" -> assertEquals(if (expected.isNull) null else tokens.getValue(expected.asText()), info.token)
-            "metadata" -> assertEquals(if (expected.isNull) null else expected.asText(), info.metadata)
-            "metadata_says" -> expected.forEach { assertTrue(it.asText() in info.metadata!!, info.metadata) }
+            "token" -> assertEquals(if (expected.isNull) null else tokens.getValue(expected.asString()), info.token)
+            "metadata" -> assertEquals(if (expected.isNull) null else expected.asString(), info.metadata)
+            "metadata_says" -> expected.forEach { assertTrue(it.asString() in info.metadata!!, info.metadata) }
             "held_ms" -> assertTime(expected, info.held)
             "ttl_left_ms" -> assertTime(expected, info.ttlLeft)
             "holders" ->
-                assertEquals(expected.map { tokens.getValue(it.asText()) }, info.holders.map { it.token })
+                assertEquals(expected.values().map { tokens.getValue(it.asString()) }, info.holders.map { it.token })
             "limits" ->
-                assertEquals(expected.map { if (it.isNull) null else it.asInt() }, info.holders.map { it.limit })
+                assertEquals(expected.values().map { if (it.isNull) null else it.asInt() }, info.holders.map { it.limit })
             "queue_length" -> assertEquals(expected.asInt(), info.queue.size)
-            "queue_metadata" -> assertEquals(expected.map(JsonNode::asText), info.queue.map { it.metadata })
+            "queue_metadata" -> assertEquals(expected.strings, info.queue.map { it.metadata })
             "queue_owners" -> {
-                assertEquals("ids", expected.asText())
+                assertEquals("ids", expected.asString())
                 val owners = (info.queue.map { it.owner } + info.owner!!).toSet()
                 assertEquals(info.queue.size + 1, owners.size)
                 assertTrue(owners.all(id::matches))

@@ -1,8 +1,5 @@
 package dev.fencelock.kotlin
 
-import com.fasterxml.jackson.databind.DeserializationFeature
-import com.fasterxml.jackson.databind.JsonNode
-import com.fasterxml.jackson.databind.ObjectMapper
 import java.nio.file.Path
 import kotlin.time.Duration.Companion.seconds
 import kotlinx.coroutines.withTimeout
@@ -12,6 +9,9 @@ import org.junit.jupiter.api.Assumptions.assumeTrue
 import org.junit.jupiter.api.DynamicTest
 import org.junit.jupiter.api.TestFactory
 import org.junit.jupiter.api.io.TempDir
+import tools.jackson.databind.DeserializationFeature
+import tools.jackson.databind.JsonNode
+import tools.jackson.databind.json.JsonMapper
 
 /**
  * Runs the cases of tests/conformance, one test for each case and backend. The README there
@@ -19,7 +19,7 @@ import org.junit.jupiter.api.io.TempDir
  */
 class ConformanceTest {
     companion object {
-        private val JSON = ObjectMapper().enable(DeserializationFeature.USE_BIG_DECIMAL_FOR_FLOATS)
+        private val JSON = JsonMapper.builder().enable(DeserializationFeature.USE_BIG_DECIMAL_FOR_FLOATS).build()
 
         @TempDir
         @JvmStatic
@@ -34,16 +34,16 @@ class ConformanceTest {
         val cases = JSON.readTree(script.inputStream)
         assertEquals(0, script.waitFor())
         return cases
-            .filter { it["backend"].asText() in BACKENDS }
+            .filter { it["backend"].asString() in BACKENDS }
             // `make test-uniffi K=…` chooses tests by their names.
-            .filter { System.getProperty("cases", "") in it["name"].asText() }
-            .map { DynamicTest.dynamicTest(it["name"].asText()) { run(it) } }
+            .filter { System.getProperty("cases", "") in it["name"].asString() }
+            .map { DynamicTest.dynamicTest(it["name"].asString()) { run(it) } }
     }
 
     private fun run(testCase: JsonNode) = test {
-        assumeTrue(testCase["skip"].isNull, testCase["skip"].asText())
+        assumeTrue(testCase["skip"].isNull, testCase["skip"].asString())
         assertTrue(System.getenv("FENCELOCK_URL").isNullOrEmpty(), "unset FENCELOCK_URL for these tests")
-        val runner = CaseRunner(testCase["backend"].asText(), directory, this)
+        val runner = CaseRunner(testCase["backend"].asString(), directory, this)
         try {
             testCase["steps"].forEachIndexed { index, step ->
                 try {

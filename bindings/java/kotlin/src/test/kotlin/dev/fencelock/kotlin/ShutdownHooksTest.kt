@@ -1,16 +1,11 @@
 package dev.fencelock.kotlin
 
 import java.nio.file.Path
-import java.security.Permission
-import java.util.logging.LogManager
 import kotlin.concurrent.thread
 import kotlin.system.exitProcess
 import kotlin.time.Duration.Companion.hours
 import kotlinx.coroutines.runBlocking
 import org.junit.jupiter.api.Assertions.assertEquals
-import org.junit.jupiter.api.Test
-import org.junit.jupiter.api.condition.EnabledForJreRange
-import org.junit.jupiter.api.condition.JRE
 import org.junit.jupiter.api.io.TempDir
 import org.junit.jupiter.params.ParameterizedTest
 import org.junit.jupiter.params.provider.CsvSource
@@ -55,11 +50,6 @@ class ShutdownHooksTest {
                     runtime.addShutdownHook(thread(start = false) { renewAfterOtherHooks(main) })
                 }
                 "first-use-in-hook" -> runtime.addShutdownHook(thread(start = false) { acquire() })
-                "hooks-forbidden" -> {
-                    forbidHooks()
-                    acquire()
-                    runtime.halt(EXIT_CODE)
-                }
                 else -> error(arguments[1])
             }
             exitProcess(EXIT_CODE)
@@ -74,18 +64,6 @@ class ShutdownHooksTest {
             }
             runBlocking { held.renew() }
         }
-
-        @Suppress("DEPRECATION")
-        private fun forbidHooks() {
-            LogManager.getLogManager() // a real policy lets the JDK add its own hooks
-            System.setSecurityManager(
-                object : SecurityManager() {
-                    override fun checkPermission(permission: Permission) {
-                        if (permission.name == "shutdownHooks") throw SecurityException("no hooks")
-                    }
-                },
-            )
-        }
     }
 
     @ParameterizedTest
@@ -94,17 +72,5 @@ class ShutdownHooksTest {
         val url = url("redis", directory)
         Program(javaCommand(Main::class.java, "-XX:+ExitOnOutOfMemoryError") + url + ending).use { it.end(EXIT_CODE) }
         connected(url) { assertEquals(expected, it.inspect("a").state) }
-    }
-
-    @Test
-    @EnabledForJreRange(max = JRE.JAVA_21, disabledReason = "Java 24 has no security manager")
-    fun g13ASecurityManagerMayForbidHooks() = test {
-        val url = url("redis", directory)
-        Program(javaCommand(Main::class.java, "-Djava.security.manager=allow") + url + "hooks-forbidden").use { jvm ->
-            // The JVM warns that security managers are deprecated.
-            val errors = jvm.process.errorStream.bufferedReader().readText()
-            assertEquals(EXIT_CODE, jvm.process.waitFor(), errors)
-        }
-        connected(url) { assertEquals(LockInfo.State.HELD, it.inspect("a").state) }
     }
 }
