@@ -18,7 +18,7 @@
     <bench.profile>release</bench.profile>
     <!-- The jars come from this clone, and not from the local repository, which other clones share. -->
     <jars>${project.basedir}/../../../bindings/java</jars>
-    <kotlin.version>2.4.21</kotlin.version>
+    <kotlin.version>2.5.0</kotlin.version>
     <kotlin.compiler.daemon>false</kotlin.compiler.daemon>
   </properties>
 
@@ -40,7 +40,7 @@
     <dependency>
       <groupId>org.springframework.boot</groupId>
       <artifactId>spring-boot-starter-jdbc</artifactId>
-      <version>3.5.9</version>
+      <version>4.2.1</version>
       <exclusions>
         <exclusion>
           <groupId>org.springframework.boot</groupId>
@@ -56,7 +56,7 @@
     <dependency>
       <groupId>org.redisson</groupId>
       <artifactId>redisson</artifactId>
-      <version>3.52.0</version>
+      <version>4.9.0</version>
     </dependency>
     <dependency>
       <groupId>org.apache.curator</groupId>
@@ -64,15 +64,31 @@
       <version>5.9.0</version>
     </dependency>
     <dependency>
+      <groupId>org.apache.zookeeper</groupId>
+      <artifactId>zookeeper</artifactId>
+      <version>3.10.0</version>
+      <exclusions>
+        <exclusion>
+          <groupId>ch.qos.logback</groupId>
+          <artifactId>*</artifactId>
+        </exclusion>
+      </exclusions>
+    </dependency>
+    <dependency>
+      <groupId>redis.clients</groupId>
+      <artifactId>jedis</artifactId>
+      <version>8.0.2</version>
+    </dependency>
+    <dependency>
       <groupId>net.javacrumbs.shedlock</groupId>
       <artifactId>shedlock-provider-redis-jedis4</artifactId>
-      <version>5.12.0</version>
+      <version>7.12.0</version>
     </dependency>
     <!-- Logging of the peers must not be measured. -->
     <dependency>
       <groupId>org.slf4j</groupId>
       <artifactId>slf4j-nop</artifactId>
-      <version>2.0.17</version>
+      <version>2.0.20</version>
     </dependency>
   </dependencies>
 
@@ -82,7 +98,7 @@
       <plugin>
         <groupId>org.apache.maven.plugins</groupId>
         <artifactId>maven-dependency-plugin</artifactId>
-        <version>3.9.0</version>
+        <version>3.11.0</version>
       </plugin>
     </plugins>
   </build>
@@ -127,7 +143,7 @@
                   <goal>compile</goal>
                 </goals>
                 <configuration>
-                  <jvmTarget>17</jvmTarget>
+                  <jvmTarget>25</jvmTarget>
                   <sourceDirs>
                     <sourceDir>${project.basedir}/src/main/kotlin</sourceDir>
                   </sourceDirs>
