@@ -3,8 +3,8 @@
 #
 # usage: bindings/packaging/build.sh TARGET PROFILE [PART...]
 #
-# TARGET is a target of rustc, or `host`. The parts are node, java, uniffi, c, cli, wasm, python,
-# python3.14t and the names of other crates. Wheels go to the folder `wheels` of the build.
+# TARGET is a target of rustc, or `host`. The parts are node, java, uniffi, c, cli, wasm, python
+# and the names of other crates. The wheel goes to the folder `wheels` of the build.
 #
 # zig links for Linux. It uses the glibc of 2012, so the packages run on systems as old as RHEL 7.
 set -euo pipefail
@@ -12,7 +12,7 @@ cd "$(dirname "$0")/../.."
 
 target=$1 profile=$2
 shift 2
-parts=${*:-node java uniffi c cli python python3.14t}
+parts=${*:-node java uniffi c cli python}
 [[ $target != wasm32-* ]] || parts=${*:-wasm}
 root=${CARGO_TARGET_DIR:-$PWD/target}
 built=$root/${profile/dev/debug}
@@ -63,18 +63,14 @@ esac
 
 crates=
 for part in $parts; do
-    [[ $part == python* ]] || crates+=" -p fencelock-$part"
+    [[ $part == python ]] || crates+=" -p fencelock-$part"
 done
 # shellcheck disable=SC2086
 [[ -z $crates ]] || cargo build "${options[@]}" $crates
 
 # maturin adds the flag for musl itself. A repeated flag would make cargo build everything again.
 [[ $target != *-musl ]] || set_cargo RUSTFLAGS ''
-[[ $parts != *python* ]] || rm -rf "$built/wheels"
-for part in $parts; do
-    case $part in
-        python) maturin build --manifest-path bindings/python/Cargo.toml "${options[@]}" "${wheel[@]}" ;;
-        # Free-threaded Python has no stable interface before 3.15.
-        python*) maturin build --manifest-path bindings/python/Cargo.toml "${options[@]}" "${wheel[@]}" -i "$part" ;;
-    esac
-done
+if [[ " $parts " == *" python "* ]]; then
+    rm -rf "$built/wheels"
+    maturin build --manifest-path bindings/python/Cargo.toml "${options[@]}" "${wheel[@]}"
+fi

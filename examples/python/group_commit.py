@@ -4,14 +4,9 @@ from collections.abc import Callable, Iterable
 from concurrent.futures import Future
 from contextlib import AbstractContextManager
 from threading import Lock, Thread
-from typing import Generic, TypeVar
-
-Database = TypeVar("Database")
-Order = TypeVar("Order")
-Result = TypeVar("Result")
 
 
-class GroupCommit(Generic[Database, Order, Result]):
+class GroupCommit[Database, Order, Result]:
     """Calls ``sell(database, orders)`` in ``transaction()``, and expects one result per order."""
 
     def __init__(

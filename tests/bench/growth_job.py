@@ -16,11 +16,9 @@ import uuid
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TypeVar
 
 import fencelock
 
-T = TypeVar("T")
 # A job for many leases has this many calls in flight, whatever its size.
 CONCURRENCY = 50
 
@@ -44,7 +42,7 @@ def measured() -> Iterator[None]:
     print(json.dumps([end - start for start, end in zip(before, after, strict=True)]))
 
 
-async def for_each(items: Iterable[T], call: Callable[[T], Awaitable[object]]) -> None:
+async def for_each[T](items: Iterable[T], call: Callable[[T], Awaitable[object]]) -> None:
     remaining = iter(items)
 
     async def work() -> None:

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from functools import partial
 from itertools import pairwise, product
 from statistics import median
-from typing import Any, TypeVar
+from typing import Any
 
 import psycopg
 from fencelock import _native
@@ -71,7 +71,6 @@ ON_REDIS = [
 ]
 ON_ZOOKEEPER = [("ZooKeeper, Java, lock", "Java", "fencelock", "curator")]
 
-Key = TypeVar("Key")
 Rows = Iterator[list[str]]
 # The nanoseconds that one lock took, round by round.
 Times = list[list[int]]
@@ -110,7 +109,7 @@ def contend(
     return Run(replies, calls, start, rate, max(call[3] - call[0] for call in calls))
 
 
-def in_rounds(keys: list[Key], rounds: int, run: Callable[[Key], Run]) -> dict[Key, list[Run]]:
+def in_rounds[Key](keys: list[Key], rounds: int, run: Callable[[Key], Run]) -> dict[Key, list[Run]]:
     """Runs all keys in each round. Every other round has the reverse order."""
     runs: dict[Key, list[Run]] = {key: [] for key in keys}
     for number in range(rounds):
@@ -124,7 +123,7 @@ def rate(runs: list[Run]) -> float:
     return median(run.rate for run in runs)
 
 
-def median_times(rounds: dict[Key, list[Run]]) -> dict[Key, float]:
+def median_times[Key](rounds: dict[Key, list[Run]]) -> dict[Key, float]:
     """Returns the seconds from a request to the end of its release."""
     return {
         key: median(call[3] - call[0] for one in runs for call in one.calls)

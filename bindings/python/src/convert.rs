@@ -42,7 +42,7 @@ fn seconds(value: &Bound<'_, PyAny>, what: &str) -> Result<f64, CallError> {
     if value.is_instance_of::<PyBool>() || value.is_instance_of::<PyString>() {
         return Err(wrong_type(value, what, "a number of seconds"));
     }
-    match interpreter::float(value) {
+    match value.extract::<f64>() {
         Ok(number) => Ok(number),
         // An int that is too large for a float is still a number.
         Err(error) if error.is_instance_of::<PyOverflowError>(value.py()) => Ok(f64::INFINITY),

@@ -77,7 +77,7 @@ class EventLoop:
         self._thread = threading.Thread(target=self._loop.run_forever, daemon=True)
         self._thread.start()
 
-    def start(self, work: Coroutine[Any, Any, Lease]) -> "Future[Lease]":
+    def start(self, work: Coroutine[Any, Any, Lease]) -> Future[Lease]:
         return asyncio.run_coroutine_threadsafe(work, self._loop)
 
     def stop(self) -> None:
@@ -106,7 +106,7 @@ class CaseRunner:
     leases: dict[str, Lease] = field(default_factory=dict)
     all_tokens: dict[str, int] = field(default_factory=dict)
     """The tokens of all leases, including those that have ended."""
-    waiting: dict[str, "Future[Lease]"] = field(default_factory=dict)
+    waiting: dict[str, Future[Lease]] = field(default_factory=dict)
     detached: dict[str, str] = field(default_factory=dict)
     stopwatches: dict[str, float] = field(default_factory=dict)
     loop: EventLoop = field(default_factory=EventLoop)

@@ -116,9 +116,9 @@ def own_redis() -> Iterator[RedisServer]:
 
 
 @pytest.fixture(scope="session")
-def stores(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[[str], "Store"]]:
+def stores(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[[str], Store]]:
     """Returns a store with one unit. The tests of one worker share the store of each kind."""
-    from scenario_targets import Store, open_store  # imports the drivers
+    from scenario_targets import open_store  # imports the drivers
 
     made: dict[str, Store] = {}
 

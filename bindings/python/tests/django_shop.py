@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
-from typing import Any, TypeVar
+from typing import Any
 
 import django
 from django.conf import settings
@@ -13,8 +13,6 @@ from sqlalchemy.engine import URL
 
 import fencelock
 from fencelock.django import atomic
-
-Result = TypeVar("Result")
 
 
 class Router:
@@ -42,7 +40,7 @@ django.setup()
 
 class Product(models.Model):
     stock = models.IntegerField()
-    objects: "models.Manager[Product]" = models.Manager()
+    objects: models.Manager[Product] = models.Manager()
 
     class Meta:
         app_label = "shop"
@@ -50,7 +48,7 @@ class Product(models.Model):
 
 class Voucher(models.Model):
     stock = models.IntegerField()
-    objects: "models.Manager[Voucher]" = models.Manager()
+    objects: models.Manager[Voucher] = models.Manager()
 
     class Meta:
         app_label = "shop"
@@ -116,7 +114,7 @@ def execute(sql: str, alias: str = "default") -> None:
         cursor.execute(sql)
 
 
-def closing_connections(function: Callable[[], Result]) -> Callable[[], Result]:
+def closing_connections[Result](function: Callable[[], Result]) -> Callable[[], Result]:
     """Wraps a function for a thread of its own."""
 
     def run() -> Result:
@@ -128,7 +126,7 @@ def closing_connections(function: Callable[[], Result]) -> Callable[[], Result]:
     return run
 
 
-def elsewhere(function: Callable[[], Result]) -> Result:
+def elsewhere[Result](function: Callable[[], Result]) -> Result:
     """Calls a function in another thread, which has its own connections."""
     with ThreadPoolExecutor(1) as thread:
         return thread.submit(closing_connections(function)).result()

@@ -14,7 +14,7 @@ from scenario_targets import Shop
 
 class Item(models.Model):
     stock = models.IntegerField()
-    objects: "models.Manager[Item]" = models.Manager()
+    objects: models.Manager[Item] = models.Manager()
 
     class Meta:
         app_label = "scenarios"

@@ -144,7 +144,7 @@ class Shop:
         await self.commit(self.target)
 
     @asynccontextmanager
-    async def opened(self) -> AsyncIterator["Shop"]:
+    async def opened(self) -> AsyncIterator[Shop]:
         self.target = await self.connect()
         try:
             yield self

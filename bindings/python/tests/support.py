@@ -18,10 +18,9 @@ QUICK = os.environ.get("FENCELOCK_TEST_TIER", "quick") == "quick"
 """True if only the quick tier runs. Its tests must pass even if a process stalls for seconds."""
 ENDED_DAEMON = (
     'fencelock ends a daemon thread, because the process is exiting: lock "a": the wait was '
-    "cancelled. If an `atexit` function waits for that thread, register it after importing "
-    "fencelock\n"
+    "cancelled. Stop and join that thread before the exit, or in an `atexit` function\n"
 )
-"""The standard error of a program whose exit waits for a thread that never gets its lock."""
+"""The standard error of a program whose log handler never gets its lock during the exit."""
 
 
 def wait_until(condition: Callable[[], object], limit: float = HANG_TIMEOUT) -> None:
@@ -51,7 +50,7 @@ class Program:
         )
 
     @classmethod
-    def of(cls, *command: str) -> "Program":
+    def of(cls, *command: str) -> Program:
         """Starts any program."""
         program = cls.__new__(cls)
         program._start(*command)
@@ -79,7 +78,7 @@ class Program:
         assert (self.process.returncode, found) == (code, errors)
         return output
 
-    def __enter__(self) -> "Program":
+    def __enter__(self) -> Program:
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -92,7 +91,7 @@ class Program:
                 _pipe(pipe).close()
 
 
-def freeze(process: "subprocess.Popen[str]") -> None:
+def freeze(process: subprocess.Popen[str]) -> None:
     """Sends SIGSTOP to a process, and waits until it has stopped."""
     process.send_signal(signal.SIGSTOP)
     # WEXITED ends this wait if the process dies. WNOWAIT leaves the process for a later wait.
@@ -114,7 +113,7 @@ def free_port() -> int:
 class RedisServer:
     """A Redis server for one test, which may freeze and flush it."""
 
-    def __init__(self, testkit: "subprocess.Popen[str]") -> None:
+    def __init__(self, testkit: subprocess.Popen[str]) -> None:
         assert testkit.stdin and testkit.stdout
         self._requests, self._replies = testkit.stdin, testkit.stdout
         self.url = self._replies.readline().strip()

@@ -92,7 +92,7 @@ def service(
 
 
 @contextlib.contextmanager
-def running(service: Path, *command: str) -> Iterator["subprocess.Popen[bytes]"]:
+def running(service: Path, *command: str) -> Iterator[subprocess.Popen[bytes]]:
     """Runs a server during the block, stops it as its operator does, and then checks its log."""
     words = [sys.executable, "-m", *command]
     with (service / "log").open("w") as log:
@@ -112,7 +112,7 @@ def running(service: Path, *command: str) -> Iterator["subprocess.Popen[bytes]"]
     assert not re.search("panicked|PanicException|bug in fencelock", text)
 
 
-def request_all(server: "subprocess.Popen[bytes]", port: int, *paths: str) -> None:
+def request_all(server: subprocess.Popen[bytes], port: int, *paths: str) -> None:
     """Sends all requests, 20 at once. Each one must succeed."""
 
     def replies() -> bool:

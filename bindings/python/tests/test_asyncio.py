@@ -15,7 +15,6 @@ import pytest
 import fencelock
 from conftest import SLOW_ON_SERVERS, native_hook
 from fencelock import Client, Lease, Lock
-from fencelock._python310 import cancelling, timeout
 from support import HANG_TIMEOUT, RedisServer, wait_until
 
 Main = Coroutine[Any, Any, None]
@@ -23,14 +22,14 @@ Main = Coroutine[Any, Any, None]
 
 def run(main: Callable[[], Main]) -> None:
     async def limited() -> None:
-        async with timeout(60):
+        async with asyncio.timeout(60):
             await main()
 
     asyncio.run(limited(), debug=False)
 
 
 async def until(condition: Callable[[], object]) -> None:
-    async with timeout(HANG_TIMEOUT):
+    async with asyncio.timeout(HANG_TIMEOUT):
         while not condition():  # noqa: ASYNC110 - the state is a server's
             await asyncio.sleep(0.002)
 
@@ -118,7 +117,7 @@ def test_a_lost_lease_cancels_the_body(client: Client, name: str) -> None:
         assert 0.2 < time.monotonic() - start < 10
         assert isinstance(raised.value.__cause__, asyncio.CancelledError)
         task = asyncio.current_task()
-        assert task is not None and cancelling(task) == 0
+        assert task is not None and task.cancelling() == 0
         await asyncio.sleep(0.01)  # no cancellation is left over
 
     run(main)
@@ -197,25 +196,24 @@ def test_a_cancellation_from_outside_is_not_swallowed(client: Client, name: str)
 def test_timeout_around_and_inside_a_block(client: Client, name: str) -> None:
     async def main() -> None:
         with pytest.raises(TimeoutError) as raised:
-            async with timeout(0.05), client.lock(name):
+            async with asyncio.timeout(0.05), client.lock(name):
                 await asyncio.sleep(60)
         assert not isinstance(raised.value, fencelock.FencelockError)
         # On a busy machine, the timeout ends the acquire. Its request may still have to be undone.
         while await client.lock(name).locked_async():  # noqa: ASYNC110 - the state is a server's
             await asyncio.sleep(0.01)
         with pytest.raises(fencelock.LockLost):
-            async with timeout(60), client.lock(name, ttl=0.2, renew=False):
+            async with asyncio.timeout(60), client.lock(name, ttl=0.2, renew=False):
                 await asyncio.sleep(60)
         async with client.lock(name):
             with pytest.raises(TimeoutError):
-                async with timeout(0.05):
+                async with asyncio.timeout(0.05):
                     await client.lock(name).acquire_async()
             assert (await client.inspect_async(name)).state == "held"
 
     run(main)
 
 
-@pytest.mark.skipif(not hasattr(asyncio, "TaskGroup"), reason="needs Python 3.11")
 def test_a_task_group_ends_with_the_loss(client: Client, name: str) -> None:
     async def main() -> None:
         with pytest.raises(fencelock.LockLost):
@@ -286,7 +284,7 @@ def test_g7_wait_for_that_expires_around_the_grant_leaves_nothing(
             limit = usual * 500 ** (number % 20 / 19) / 10 if number % 20 else 0
             try:
                 lease = await asyncio.wait_for(lock.acquire_async(), limit)
-            except asyncio.TimeoutError:
+            except TimeoutError:
                 continue
             got += 1
             await lease.release_async()

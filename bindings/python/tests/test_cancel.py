@@ -15,7 +15,7 @@ from support import RedisServer, wait_until
 pytestmark = pytest.mark.slow
 
 
-def leftovers(server: "redis.Redis") -> list[str]:
+def leftovers(server: redis.Redis) -> list[str]:
     """Returns the keys that are neither token records nor tombstones. Those two must have an
     expiry."""
     left = []
@@ -26,7 +26,7 @@ def leftovers(server: "redis.Redis") -> list[str]:
     return left
 
 
-def commands(server: "redis.Redis", seconds: float) -> list[str]:
+def commands(server: redis.Redis, seconds: float) -> list[str]:
     """Returns the commands that the server gets from other clients within that time."""
     seen: list[str] = []
     end = "end of the observation"

@@ -73,7 +73,7 @@ def parameters() -> Iterator[Any]:
 @pytest.fixture(scope="module")
 def start(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
-) -> Iterator[Callable[[Object], "Future[None]"]]:
+) -> Iterator[Callable[[Object], Future[None]]]:
     """Starts a case and those after it, because a case mostly waits and has its own space."""
     cases: list[Any] = [
         item.callspec.params["case"]
@@ -83,7 +83,7 @@ def start(
     started: dict[str, Future[None]] = {}
     with ThreadPoolExecutor(max_workers=8) as threads:
 
-        def start(case: Object) -> "Future[None]":
+        def start(case: Object) -> Future[None]:
             first = cases.index(case)
             for next_case in cases[first : first + 8]:
                 if next_case["name"] not in started and not next_case["skip"]:
@@ -96,7 +96,7 @@ def start(
 
 
 @pytest.mark.parametrize("case", list(parameters()))
-def test_case(case: Object, start: Callable[[Object], "Future[None]"]) -> None:
+def test_case(case: Object, start: Callable[[Object], Future[None]]) -> None:
     start(case).result()
 
 

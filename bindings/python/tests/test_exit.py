@@ -4,11 +4,12 @@ and releases its leases."""
 import signal
 import socket
 import time
+from contextlib import ExitStack
 
 import pytest
 
 import fencelock
-from support import ENDED_DAEMON, HANG_TIMEOUT, Program, RedisServer, wait_until
+from support import HANG_TIMEOUT, Program, RedisServer, wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -250,17 +251,103 @@ def test_g13_a_forked_child_releases_next_to_a_daemon_thread_without_locks(
         client.lock(name).acquire(timeout=HANG_TIMEOUT).release()
 
 
-def test_g13_an_early_exit_function_finds_out_that_a_wait_has_given_up() -> None:
-    code = """
-import atexit, threading
-atexit.register(lambda: worker.join())
-import fencelock
-lock = fencelock.connect("memory:").lock("a")
-lease = lock.acquire()
-(worker := threading.Thread(target=lock.acquire, daemon=True)).start()
+# The job waits for longer than the exit ever lets a wait continue.
+LAST_JOB = """
+import atexit, sys, threading, time
+IMPORT
+
+def work():
+    with client.lock("a", timeout=TIMEOUT):
+        print("done")
+
+@atexit.register
+def finish():
+    time.sleep(6.5)
+    lease.release()
+    worker.join()
+
+client = fencelock.connect("memory:")
+lease = client.lock("a").acquire()
+(worker := threading.Thread(target=work, daemon=True)).start()
+"""
+LAZY_IMPORTS = {
+    "lazy import": "lazy import fencelock",
+    "all lazy": "sys.set_lazy_imports('all')\nimport fencelock",
+}
+
+
+def test_g13_an_exit_function_finishes_the_last_job_after_a_lazy_import() -> None:
+    with ExitStack() as stack:
+        programs = [
+            stack.enter_context(Program(LAST_JOB.replace("IMPORT", line).replace("TIMEOUT", limit)))
+            for line in LAZY_IMPORTS.values()
+            for limit in ("None", "60")
+        ]
+        assert [program.end() for program in programs] == ["done\n"] * 4
+
+
+@pytest.mark.parametrize("how", LAZY_IMPORTS)
+def test_g13_an_exit_function_gets_warnings_and_errors_after_a_lazy_import(how: str) -> None:
+    code = f"""
+import atexit, logging, queue, sys, threading
+{LAZY_IMPORTS[how]}
+warnings = queue.Queue()
+logging.getLogger("fencelock").addFilter(lambda record: warnings.put(record.getMessage()))
+
+def campaign():
+    try:
+        client.lock("a").acquire()
+    except fencelock.Closed:
+        print("closed")
+
+@atexit.register
+def finish():
+    lost = client.lock("b", ttl=0.5, renew=False).acquire()
+    print(warnings.get(timeout=10).split(":")[0].split(" (")[0])
+    client.close()
+    follower.join()
+
+client, leader = fencelock.connect("memory:x"), fencelock.connect("memory:x")
+lease = leader.lock("a").acquire()
+(follower := threading.Thread(target=campaign, daemon=True)).start()
 """
     with Program(code) as program:
-        program.end(errors=ENDED_DAEMON)
+        assert program.end().splitlines() == ["lease lost", "closed"]
+
+
+FIRST_USE = """
+import atexit, multiprocessing, os, sys, threading, warnings
+lazy import fencelock
+warnings.simplefilter("ignore", DeprecationWarning)
+
+def use():
+    global lease
+    lease = fencelock.connect(sys.argv[1]).lock(sys.argv[2], ttl=600).acquire()
+    print("held", flush=True)
+
+def in_child(target):
+    multiprocessing.get_context("fork").Process(target=target).start()
+"""
+FIRST_USES = {
+    "exit function": "atexit.register(use)",
+    "thread": "threading.Thread(target=use).start()",
+    "fork": "os.wait() if os.fork() else use()",
+    "child": "in_child(use)",
+    "exit function of a child": "in_child(lambda: atexit.register(use))",
+    "fork handler of a child": "os.register_at_fork(after_in_child=use); in_child(use_another)",
+    "all lazy": "sys.set_lazy_imports('all'); use()",
+}
+
+
+@pytest.mark.parametrize("case", FIRST_USES)
+def test_g13_the_exit_releases_after_a_first_import_at_any_moment(
+    shared_url: str, name: str, case: str
+) -> None:
+    another = "def use_another(): fencelock.connect('memory:').lock('a').acquire().release()\n"
+    with Program(FIRST_USE + another + FIRST_USES[case], shared_url, name) as program:
+        assert program.end() == "held\n"
+    with fencelock.connect(shared_url) as client:
+        assert not client.lock(name).locked()
 
 
 @pytest.mark.parametrize("imports", ["import fencelock", ""], ids=["after import", "before import"])

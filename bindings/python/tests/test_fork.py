@@ -128,15 +128,18 @@ def test_g9_a_child_that_leaves_an_event_loop_reads_no_reply_for_its_parent(
     fork_url: str, name: str
 ) -> None:
     code = """
+# This is a plain callback, because asyncio hangs if a child leaves the task that forked it.
+def fork():
+    pid = os.fork()
+    if pid == 0:
+        sys.exit()  # asyncio.run then runs the loop again, to cancel its tasks
+    assert_child_succeeds(pid)
+
 async def work():
     locks = [client.lock(f"{name}/{number}") for number in range(10)]
     for _ in range(10):
         acquiring = [asyncio.ensure_future(lock.acquire_async()) for lock in locks]
-        await asyncio.sleep(0)  # now the requests are in flight
-        pid = os.fork()
-        if pid == 0:
-            sys.exit()  # asyncio.run then runs the loop again, to cancel its tasks
-        assert_child_succeeds(pid)
+        asyncio.get_running_loop().call_soon(fork)  # by then, the requests are in flight
         leases = await asyncio.gather(*acquiring)
         assert [lease.name for lease in leases] == [lock.name for lock in locks]
         for lease in leases:

@@ -126,7 +126,7 @@ def test_g1_a_coroutine_of_tornado_is_rejected_before_it_starts(lock: Lock) -> N
 
 
 def test_g1_a_generator_behind_a_partial_or_an_object_is_rejected(lock: Lock) -> None:
-    def rows() -> Generator[Any, Any, None]:
+    def rows() -> Generator[Any, Any]:
         pytest.fail("it ran")
         yield
 

@@ -1,13 +1,12 @@
-"""With nest_asyncio on Python 3.14, asyncio doesn't know which task is running.
+"""With nest_asyncio, asyncio doesn't know which task is running.
 
 fencelock must reject each call that depends on its task, and allow all others.
 """
 
 import asyncio
-import sys
 from collections.abc import Callable, Coroutine, Generator
 from contextvars import Context
-from typing import Any, TypeAlias
+from typing import Any
 from unittest import mock
 
 import pytest
@@ -16,12 +15,12 @@ from fencelock import Client, Unsupported, current_lease
 
 pytestmark = pytest.mark.parametrize("url", ["memory"], indirect=True)
 
-Run: TypeAlias = Callable[[Coroutine[Any, Any, None]], None]
+type Run = Callable[[Coroutine[Any, Any, None]], None]
 
 
 @pytest.fixture(params=["no task", "the outer task"])
 def run(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Run:
-    """Runs a coroutine in nest_asyncio's kind of task, and hides it as Python 3.14 does."""
+    """Runs a coroutine in nest_asyncio's kind of task, and hides it as asyncio does."""
     python_task = vars(asyncio.tasks)["_PyTask"]
 
     async def main(work: Coroutine[Any, Any, None]) -> None:
@@ -101,7 +100,7 @@ def test_g6_a_hidden_task_ends_no_other_transaction_by_hand(client: Client, run:
         for block in blocks:
             block.close()
 
-    def rows() -> Generator[None, None, None]:
+    def rows() -> Generator[None]:
         with transaction:
             yield
 
@@ -121,8 +120,11 @@ def test_a_callback_next_to_hidden_tasks_still_counts_as_its_thread(
     assert ran
 
 
-@pytest.mark.skipif(sys.version_info >= (3, 14), reason="asyncio doesn't track such a task")
-def test_a_task_of_another_class_is_an_owner_if_asyncio_knows_it(client: Client) -> None:
+def test_a_task_of_another_class_is_an_owner_if_asyncio_knows_it(
+    client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(asyncio, "current_task", vars(asyncio.tasks)["_py_current_task"])
+
     async def work() -> None:
         async with rlock, rlock:
             assert rlock.held

@@ -1,7 +1,5 @@
 """Several interpreters in one process, as with several applications under mod_wsgi."""
 
-import sys
-
 import pytest
 
 from support import Program
@@ -27,8 +25,5 @@ def test_each_further_interpreter_gets_a_warning_with_the_remedy() -> None:
         first, *further = program.end().splitlines()
     assert first == "0" and len(further) == 2
     for warnings in further:
-        if sys.version_info < (3, 12):  # all interpreters share one attribute cache
-            assert warnings == "0"
-        else:
-            assert warnings.startswith("1 RuntimeWarning: another interpreter")
-            assert "WSGIProcessGroup" in warnings and "single-interpreter" in warnings
+        assert warnings.startswith("1 RuntimeWarning: another interpreter")
+        assert "WSGIProcessGroup" in warnings and "single-interpreter" in warnings

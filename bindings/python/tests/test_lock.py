@@ -163,7 +163,7 @@ def test_close_during_calls_from_20_threads(url: str, name: str) -> None:
                     calls += 1
                 lock.locked()
                 client.inspect(name)
-            except (fencelock.Closed, fencelock.LockLost):
+            except fencelock.Closed, fencelock.LockLost:
                 if client.closed:
                     return
                 raise

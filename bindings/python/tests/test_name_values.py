@@ -17,9 +17,9 @@ import fencelock
 from fencelock import Client, InvalidArgument, LockTimeout
 
 Month = collections.namedtuple("Month", "year month")
-Region: Any = enum.Enum("Region", {"EU": "eu"}, type=str)
-Size: Any = enum.Enum("Size", {"SMALL": 1})
-Right: Any = enum.Flag("Right", ["READ", "WRITE"])
+Region = enum.Enum("Region", {"EU": "eu"}, type=str)
+Size = enum.Enum("Size", {"SMALL": 1})
+Right = enum.Flag("Right", ["READ", "WRITE"])
 
 
 class Order(dict[str, int]):

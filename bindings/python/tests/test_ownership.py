@@ -3,7 +3,6 @@
 import asyncio
 import gc
 import inspect
-import sys
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
@@ -139,7 +138,7 @@ def test_another_task_owns_an_acquire_that_a_decorator_calls_there(
     async def main() -> None:
         result = await WRAPPERS[wrapper](retrying())
         lease = result[0] if wrapper == "gather" else result
-        if wrapper == "wait_for" and sys.version_info >= (3, 12):  # it no longer starts a task
+        if wrapper == "wait_for":  # it starts no task
             await lock.release_async()
         else:
             with pytest.raises(NotOwner):

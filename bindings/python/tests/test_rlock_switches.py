@@ -155,7 +155,7 @@ def test_g12_either_the_owner_enters_again_or_another_thread_detaches(client: Cl
             def run() -> Any:
                 try:
                     return call()
-                except (InvalidArgument, LockTimeout):
+                except InvalidArgument, LockTimeout:
                     return None
 
             return run

@@ -207,7 +207,7 @@ def test_g11_scenario(
     error = None
     try:
         sale.run(getattr(sale, scenario))
-    except (AssertionError, AttributeError, TypeError):
+    except AssertionError, AttributeError, TypeError:
         raise
     except Exception as raised:
         error = raised

@@ -6,7 +6,7 @@ from support import ENDED_DAEMON, Program
 
 pytestmark = pytest.mark.slow
 
-# `stall` returns while the interpreter clears its modules. Python ends other threads at that point.
+# `stall` returns while the interpreter clears its modules. Python stops other threads by then.
 PRELUDE = """
 import builtins, logging, os, sys, threading, time
 import fencelock

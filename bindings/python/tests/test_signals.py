@@ -73,8 +73,6 @@ def is_safe(frame: FrameType, event: str) -> bool:
     """Returns True between an entry and its body, or in the loop's own callbacks."""
     if event == "return" and frame.f_code.co_name == "__enter__":
         return True
-    if event == "call" and sys.version_info < (3, 11) and frame.f_lasti >= 0:
-        return True  # Python runs no handler while it resumes a coroutine
     callers = {each.f_code.co_name for each, _ in traceback.walk_stack(frame)}
     return "_run_once" in callers and "in_task" not in callers
 
@@ -135,7 +133,7 @@ def test_g7_a_handler_that_raises_at_any_moment_of_a_block_leaves_nothing(
 def test_g7_a_handler_that_raises_while_a_function_returns_leaves_nothing(
     block: Callable[[Lock, Lock], None],
 ) -> None:
-    """Python 3.10 runs handlers there."""
+    """Python runs handlers there if C code has made the call, as for a ``partial``."""
     assert_leaves_nothing(block, "return")
 
 
@@ -232,13 +230,6 @@ spawn = lambda *job: eventlet.spawn(*job).wait
 def test_a_handler_that_raises_in_the_hub_stops_no_call(library: str, times: str) -> None:
     with Program(HUBS[library] + IN_HUB, times) as program:
         program.end()
-
-
-def test_g7_a_handler_may_raise_at_the_end_of_a_long_block() -> None:
-    """Up to Python 3.10, such a block begins with a longer instruction."""
-    scope: dict[str, Any] = {}
-    exec("def block(lock, _):\n    with lock:\n" + "        repr(lock.__class__)\n" * 100, scope)
-    assert_leaves_nothing(scope["block"], "call")
 
 
 async def resume(client: Client) -> object:

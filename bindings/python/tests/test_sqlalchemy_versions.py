@@ -62,7 +62,7 @@ def assert_fenced(client: Client, engine: Any) -> None:
 def test_each_target_commits_rolls_back_and_nests(client: Client, engine: Any) -> None:
     sessions = sessionmaker(engine)
     with engine.connect() as connection:
-        targets = [engine, connection, sessions, sessions(), scoped_session(sessions)]
+        targets: list[Any] = [engine, connection, sessions, sessions(), scoped_session(sessions)]
         for sold, target in enumerate([*targets, Session(connection)], 1):
             block = client.lock("a").transaction(target)
             with pytest.raises(KeyError), block as handle:

@@ -158,7 +158,7 @@ def test_g10_a_mistaken_call_never_leaves_the_lock_held(lock: Any) -> None:
 
 
 def test_a_shared_lock_object_keeps_no_ended_task(lock: Lock) -> None:
-    async def work() -> "weakref.ref[Any]":
+    async def work() -> weakref.ref[Any]:
         async with lock:
             return weakref.ref(asyncio.current_task())
 

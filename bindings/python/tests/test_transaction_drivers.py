@@ -3,7 +3,6 @@
 import asyncio
 import inspect
 import sqlite3
-import sys
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, nullcontext, suppress
@@ -308,9 +307,10 @@ def test_the_timeout_covers_the_wait_for_the_pool(client: Client, name: str, dsn
     assert not lock.locked()
 
 
-SQLITE_MODES: list[dict[str, Any]] = [{"isolation_level": None}, {"isolation_level": "IMMEDIATE"}]
-if sys.version_info >= (3, 12):
-    SQLITE_MODES += [{"autocommit": True}, {"autocommit": False}]
+SQLITE_MODES: list[dict[str, Any]] = [
+    *({"isolation_level": None}, {"isolation_level": "IMMEDIATE"}),
+    *({"autocommit": True}, {"autocommit": False}),
+]
 
 
 @pytest.mark.parametrize("kind", ["sqlite"])

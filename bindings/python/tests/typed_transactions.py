@@ -2,7 +2,7 @@
 
 import sqlite3
 from contextlib import AbstractContextManager
-from typing import Any, TypeVar, assert_type
+from typing import Any, assert_type
 
 import aiosqlite
 import psycopg
@@ -19,10 +19,9 @@ from sqlalchemy.orm import Session, scoped_session, sessionmaker
 from fencelock import Lease, Lock, Transaction, current_lease
 
 Row = tuple[Any, ...]
-Target = TypeVar("Target")
 
 
-def given(kind: type[Target]) -> Target:
+def given[Target](kind: type[Target]) -> Target:
     raise NotImplementedError
 
 

@@ -6,7 +6,6 @@ import os
 import signal
 import socket
 import sys
-import sysconfig
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -168,12 +167,12 @@ def start_uwsgi(service: Service, options: str, *code: str, app: str = UWSGI_APP
     """Starts uWSGI, and returns its port."""
     service.write("app.py", app, *code)
     port = free_port()
-    # uWSGI has its own Python, which can import these packages whatever its version is.
-    packages = sysconfig.get_path("platlib")
-    command = f"uwsgi --http-socket=127.0.0.1:{port} --module=app --die-on-term --enable-threads"
+    command = f"--http-socket=127.0.0.1:{port} --module=app --die-on-term --enable-threads"
     # A process that is just starting can miss the stop, and would otherwise get 60 s.
     command += " --worker-reload-mercy=20 --mule-reload-mercy=20"
-    service.serve(*f"{command} --processes=2 --pythonpath={packages} {options}".split())
+    command += f" --binary-path={sys.executable}"  # or a reload would leave the virtual environment
+    uwsgi = str(Path(sys.executable).with_name("pyuwsgi"))
+    service.serve(uwsgi, *f"{command} --processes=2 {options}".split())
     wait_until(lambda: listens(port))
     return port
 

@@ -108,6 +108,7 @@ def test_g13_each_reload_runs_the_exit_functions_and_releases(service: Service) 
         service.wait_for("loaded", life + 1)
         assert (len(service.events("flushed")), service.state("order")) == (life, "free")
     uwsgi.wait_until_idle()
+    assert "stays held" not in service.log()
 
 
 KEEP = """

@@ -8,6 +8,7 @@ The same lock works with asyncio: ``async with client.lock("orders/42") as lease
 """
 
 import importlib as _importlib
+import sys as _sys
 from typing import TYPE_CHECKING
 
 # The native module needs `_callbacks`, even when a first import is no longer possible.
@@ -52,6 +53,23 @@ else:
         module = adapter if name.endswith("Adapter") else transaction
         return globals().setdefault(name, getattr(module, name))
 
+
+def _resolve_imports() -> None:
+    """Undoes ``-X lazy_imports=all`` for the plain lock, because it also runs in finalizers, signal
+    handlers and forked children, where a first import can fail or hang."""
+    resolved = {f"{__name__}._transactional"}  # it imports the fence lazily on purpose
+    prefix = f"{__name__}._"
+    names = {__name__}
+    while names:
+        for module in (_sys.modules[name] for name in names):
+            for attribute in list(vars(module)):
+                getattr(module, attribute)
+        resolved |= names
+        names = {name for name in list(_sys.modules) if name.startswith(prefix)} - resolved
+
+
+if _sys.get_lazy_imports() == "all":
+    _resolve_imports()
 
 __all__ = [
     "Adapter",

@@ -3,11 +3,9 @@
 import functools
 from collections.abc import Callable, Iterable
 from datetime import timedelta
-from typing import Any, Final, TypeAlias, TypeVar, cast
+from typing import Any, Final, cast
 
 from ._errors import InvalidArgument
-
-Init = TypeVar("Init", bound=Callable[..., None])
 
 # The core's limits.
 MAX_NAMES = 100_000
@@ -29,7 +27,7 @@ class UseLockTimeout:
 
 LOCK_TIMEOUT: Final = UseLockTimeout()
 
-Timeout: TypeAlias = float | timedelta | UseLockTimeout | None
+type Timeout = float | timedelta | UseLockTimeout | None
 
 
 class AllLeases:
@@ -76,7 +74,7 @@ def check_timeout(name: str, blocking: object, timeout: Timeout) -> Timeout:
     return timeout
 
 
-def internal_init(first: type, fix: str) -> Callable[[Init], Init]:
+def internal_init[Init: Callable[..., None]](first: type, fix: str) -> Callable[[Init], Init]:
     """Makes ``__init__`` raise a TypeError, unless its first argument has the type ``first``."""
 
     def decorate(init: Init) -> Init:

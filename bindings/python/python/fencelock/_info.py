@@ -2,9 +2,7 @@
 
 import json
 from dataclasses import dataclass
-from typing import Any, Literal, TypeVar, cast, get_args, get_origin
-
-T = TypeVar("T")
+from typing import Any, Literal, cast, get_args, get_origin
 
 
 @dataclass(frozen=True, slots=True)
@@ -138,7 +136,7 @@ class Guarantee:
     """The command or setting that improves the guarantee."""
 
 
-def from_json(kind: type[T], text: str) -> T:
+def from_json[T](kind: type[T], text: str) -> T:
     """Reads JSON of the native module as one of the classes above, or as a list of them."""
     return cast(T, _convert(kind, json.loads(text)))
 

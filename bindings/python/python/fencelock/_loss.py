@@ -3,13 +3,12 @@
 import asyncio
 from collections.abc import Callable
 from datetime import timedelta
-from typing import Any
+from typing import Any, NoReturn
 
 from . import _native
 from ._aio import bridge, run, running_loop
 from ._arguments import internal_init
 from ._caller import UnknownOwner, current_task
-from ._python310 import cancelling, uncancel
 from ._wait import wait
 
 
@@ -59,6 +58,12 @@ class Lost:
             self._on_report()
         return is_lost
 
+    def __reduce__(self) -> NoReturn:
+        raise TypeError(
+            f'lock "{self._name}": lease.lost belongs to its process, so it can\'t be pickled. '
+            "Call `fencelock.connect(url)` in the other process, and acquire the lock there"
+        )
+
     def __repr__(self) -> str:
         return f"<fencelock.Lost of {self._name!r}>"
 
@@ -86,7 +91,7 @@ class CancelOnLoss:
         self._bridge = bridge(running_loop())
         self._bridge.check_process()
         self._task = task_to_cancel(native.name)
-        self._cancelling = 0 if self._task is None else cancelling(self._task)
+        self._cancelling = 0 if self._task is None else self._task.cancelling()
         self._cancelled = False
         self._call = native.watch.wait_lost(None)
         self._call_id = self._bridge.start(self._call, self._ended)
@@ -102,4 +107,4 @@ class CancelOnLoss:
         self._bridge.forget(self._call_id, self._call)
         if not self._cancelled or self._task is None:
             return False
-        return uncancel(self._task) <= self._cancelling
+        return self._task.uncancel() <= self._cancelling

@@ -25,7 +25,7 @@ def instrument(client: Client, meter_provider: MeterProvider | None = None) -> N
     meter = get_meter("fencelock", _native.__version__, meter_provider)
     bounds = _native.BUCKETS
 
-    def histogram(name: str, what: str) -> "_HistogramExporter":
+    def histogram(name: str, what: str) -> _HistogramExporter:
         made = meter.create_histogram(name, "s", what, explicit_bucket_boundaries_advisory=bounds)
         return _HistogramExporter(made.record)
 

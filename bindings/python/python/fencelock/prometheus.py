@@ -149,7 +149,7 @@ _COPY_FAILED = (
     "cannot copy the metrics: %s; they need prometheus-client 0.15 or later, "
     "and a writable folder in PROMETHEUS_MULTIPROC_DIR"
 )
-_collectors: WeakKeyDictionary[CollectorRegistry, "_StatsCollector"] = WeakKeyDictionary()
+_collectors: WeakKeyDictionary[CollectorRegistry, _StatsCollector] = WeakKeyDictionary()
 _registering = Lock()
 _copier = _Copier()
 

@@ -35,7 +35,7 @@ class Buyer(Base):
     __tablename__ = "buyer"
     id: Mapped[int] = mapped_column(primary_key=True)
     visits: Mapped[int]
-    sales: Mapped[list["Sale"]] = relationship()
+    sales: Mapped[list[Sale]] = relationship()
 
 
 class Sale(Base):

@@ -35,7 +35,7 @@ def test_each_target_commits_under_the_lock(lock: Lock, db: Database, driver: st
         scoped = async_scoped_session(sessions, asyncio.current_task)
         old_style = sessionmaker(engine, class_=AsyncSession)
         async with sessions() as session, engine.connect() as connection:
-            targets = [engine, connection, session, sessions, scoped, old_style]
+            targets: list[Any] = [engine, connection, session, sessions, scoped, old_style]
             for sold, target in enumerate(targets, 1):
                 async with lock.transaction(target) as handle:
                     if isinstance(handle, AsyncSession):

@@ -96,7 +96,7 @@ def test_g11_a_replica_is_rejected_unless_it_is_listed(
     def has_caught_up() -> bool:
         try:
             with replica.connect() as connection:
-                return connection.scalar(Select(Buyer.id)) == 1
+                return bool(connection.scalar(Select(Buyer.id)) == 1)
         except Exception:
             return False
 

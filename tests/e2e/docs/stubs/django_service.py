@@ -13,14 +13,14 @@ django.setup()
 
 
 class Product(models.Model):
-    stock: "models.IntegerField[int, int]" = models.IntegerField()
+    stock: models.IntegerField[int, int] = models.IntegerField()
 
     class Meta:
         app_label = "service"
 
 
 class Order(models.Model):
-    id: "models.CharField[str, str]" = models.CharField(primary_key=True, max_length=36)
+    id: models.CharField[str, str] = models.CharField(primary_key=True, max_length=36)
 
     class Meta:
         app_label = "service"

@@ -9,18 +9,13 @@
 Add ``fencelock.django`` to ``INSTALLED_APPS`` and migrate, because it needs its own table.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 from django.db import DEFAULT_DB_ALIAS
 
 from .._arguments import LOCK_TIMEOUT, Timeout
 from .._lease import Lease
 from .._lock import Lock
-
-if TYPE_CHECKING:
-    from ..fence.transaction import Transaction
+lazy from ..fence.django import DjangoTarget
+lazy from ..fence.transaction import Transaction
 
 __all__ = ["atomic"]
 
@@ -57,8 +52,5 @@ def atomic(
     failed SQL statement, after which Django rolls back. Other caught errors, such as a ValueError
     in ``create()``, can roll back silently, so put Django's ``atomic`` around such a call.
     """
-    from ..fence.django import DjangoTarget
-    from ..fence.transaction import Transaction
-
     alias = using or DEFAULT_DB_ALIAS
     return Transaction(lambda: DjangoTarget(alias), lock, timeout=timeout, evict_stale=evict_stale)

@@ -3,17 +3,15 @@
 import inspect
 from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, AsyncExitStack
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from .block import Block
 from .connection import Connection, Statement
 from .coroutines import enter, maybe_await
 from .target import Target
 
-Handle = TypeVar("Handle")
 
-
-class Adapter(Protocol[Handle]):
+class Adapter[Handle](Protocol):
     """A target of ``Lock.transaction`` for a library that fencelock has no built-in support for.
 
     A nested block joins the transaction if its adapter is equal to the outer block's.
@@ -38,7 +36,7 @@ class Adapter(Protocol[Handle]):
         """
 
 
-class AsyncAdapter(Protocol[Handle]):
+class AsyncAdapter[Handle](Protocol):
     """``Adapter`` for asyncio. The ``timeout`` also limits the wait for a connection."""
 
     @property

@@ -1,7 +1,5 @@
 """Runs the core's procedures on a connection. The core owns the fence's SQL and error codes."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Mapping
 from contextlib import suppress

@@ -10,9 +10,7 @@ import time
 import traceback
 from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import asynccontextmanager, suppress
-from typing import Any, TypeVar
-
-Result = TypeVar("Result")
+from typing import Any
 
 _PLAIN = {type(None), bool, tuple, list}
 """The most common results. They skip the slow check for an awaitable."""
@@ -21,7 +19,7 @@ CLEAN_UP_TIMEOUT = 5.0
 """Seconds for which a rollback may delay a cancellation."""
 
 
-def run_blocking(steps: Coroutine[Any, Any, Result]) -> Result:
+def run_blocking[Result](steps: Coroutine[Any, Any, Result]) -> Result:
     """Runs a coroutine that never suspends."""
     try:
         steps.send(None)

@@ -11,7 +11,6 @@ from collections.abc import Callable
 from typing import Any
 
 from .._errors import InvalidArgument
-from .._python310 import add_note
 from .block import Block
 from .connection import (
     Connection,
@@ -105,7 +104,7 @@ class PsycopgConnection(DriverConnection):
         try:
             await super().commit()
         except self.driver.ProgrammingError as error:
-            add_note(error, "Inside psycopg's `transaction()`, pass commit=False to fencelock.")
+            error.add_note("Inside psycopg's `transaction()`, pass commit=False to fencelock.")
             raise
 
 
@@ -175,7 +174,7 @@ class SqliteConnection(DriverConnection):
         return await run_on_cursor(cursor, statement, "?")
 
     async def is_autocommit(self) -> bool:
-        mode = getattr(self.driver, "autocommit", None)  # since Python 3.12
+        mode = getattr(self.driver, "autocommit", None)  # aiosqlite lacks it
         return mode if isinstance(mode, bool) else self.driver.isolation_level is None
 
     async def begin(self) -> None:

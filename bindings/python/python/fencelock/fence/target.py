@@ -1,7 +1,5 @@
 """The interface between a block and a database library."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any
 
