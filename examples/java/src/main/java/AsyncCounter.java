@@ -4,13 +4,12 @@ import java.io.IOException;
 import java.io.UncheckedIOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
-import java.nio.file.Paths;
 import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
 
 /** Works like Counter, but with futures, so that the wait for the lock blocks no thread. */
 public class AsyncCounter {
-    private static final Path COUNTER = Paths.get("counter.txt");
+    private static final Path COUNTER = Path.of("counter.txt");
 
     public static void main(String[] arguments) {
         try (Fencelock client = Fencelock.connect()) {
@@ -28,9 +27,9 @@ public class AsyncCounter {
     /** Returns false once the count is complete. */
     private static boolean increment() {
         try {
-            int count = Files.exists(COUNTER) ? Integer.parseInt(new String(Files.readAllBytes(COUNTER))) : 0;
+            int count = Files.exists(COUNTER) ? Integer.parseInt(Files.readString(COUNTER)) : 0;
             if (count < 1000) {
-                Files.write(COUNTER, String.valueOf(count + 1).getBytes());
+                Files.writeString(COUNTER, String.valueOf(count + 1));
             }
             return count < 1000;
         } catch (IOException error) {

@@ -59,9 +59,9 @@ public class FlashSale {
 
     public static void main(String[] arguments) throws Exception {
         Path file = Files.createTempFile("shop", ".db");
-        ExecutorService pool = Executors.newFixedThreadPool(WORKERS);
         int sold = 0;
-        try (Fencelock client = Fencelock.connect()) {
+        try (Fencelock client = Fencelock.connect();
+                ExecutorService pool = Executors.newVirtualThreadPerTaskExecutor()) {
             DataSource database = createDatabase(file);
             NamedLock lock = client.lock("product/123");
             Callable<Integer> worker = () -> sellUntilSoldOut(lock, database);
@@ -69,7 +69,6 @@ public class FlashSale {
                 sold += count.get();
             }
         } finally {
-            pool.shutdown();
             Files.delete(file);
         }
         System.out.println("sold " + sold + " of " + STOCK + " units");
