@@ -63,21 +63,24 @@ version-mysql-%:
 	$(call fetch-version,mysql-server)
 	$(call try-database,mysql)
 
-# The other Python tests need libraries that not every version has. pytest 9 fails on Python 3.10.0.
+# Installs the wheel and other packages for the step's Python: $(call install-pypi,PACKAGES)
+install-pypi = $(VENV)/uv pip install --quiet --system-certs --python $(VERSION_FOLDER)/bin/python \
+	--reinstall-package fencelock target/wheels/dev/fencelock-*.whl $(1)
+VERSION_VENV = $(VENV)/uv venv --quiet --clear --python $(VENV)/python $(VERSION_FOLDER)
+VERSION_PYTEST = $(VERSION_FOLDER)/bin/python -m pytest --junitxml=$(REPORTS)/pytest.xml
+
+# Runs the tests that depend most on the interpreter.
 version-python-%:
 	$(call fetch-version,python)
-	$(VENV)/uv pip install --quiet --system-certs --python $(VERSION_FOLDER)/bin/python --reinstall-package fencelock \
-		target/wheels/dev/fencelock-*.whl 'pytest<9' pytest-timeout redis pymongo anyio trio werkzeug asyncpg 'sqlalchemy[asyncio]' aiosqlite 'psycopg[binary,pool]'
-	cd bindings/python && $(SERVERS) redis,postgresql $(VERSION_FOLDER)/bin/python -m pytest --junitxml=$(REPORTS)/pytest.xml \
-		$(patsubst %,tests/test_%.py,asyncio block conformance decorator interpreters late_leases lock name_values overlapping_blocks transaction)
+	$(call install-pypi,-r bindings/python/pyproject.toml --extra test -c tests/constraints.txt)
+	cd bindings/python && $(SERVERS) redis,postgresql $(VERSION_PYTEST) \
+		$(patsubst %,tests/test_%.py,asyncio block conformance decorator interpreters late_leases lock name_values overlapping_blocks package transaction)
 
-# Tests an ORM on Python 3.12, which all its versions support: $(call try-orm,PACKAGES,TESTS)
+# Tests another version of an ORM: $(call try-orm,PACKAGES,TESTS)
 define try-orm
-	tests/scripts/tools.sh conda $(VERSION_FOLDER) python=3.12
-	$(VENV)/uv pip install --quiet --system-certs --python $(VERSION_FOLDER)/bin/python --reinstall-package fencelock \
-		target/wheels/dev/fencelock-*.whl pytest pytest-timeout 'psycopg[binary,pool]' $(1)
-	cd bindings/python && FENCELOCK_TEST_TIER=all $(SERVERS) postgresql,mariadb $(VERSION_FOLDER)/bin/python -m pytest \
-		--junitxml=$(REPORTS)/pytest.xml $(2)
+	$(VERSION_VENV)
+	$(call install-pypi,pytest pytest-timeout 'psycopg[binary$(comma)pool]' $(1))
+	cd bindings/python && FENCELOCK_TEST_TIER=all $(SERVERS) postgresql,mariadb $(VERSION_PYTEST) $(2)
 endef
 
 version-sqlalchemy-%:
@@ -91,11 +94,10 @@ version-django-%:
 NOT_WITH_OLDEST := pgbouncer or zookeeper or Shop or Mysqlclient or celery or PymongoAsync or test_pymongo \
 	or factories or a_cluster or valkey.asyncio or (g1_ and redis.asyncio)
 version-oldest-pypi: tools-mongodb tools-mysql
-	tests/scripts/tools.sh conda $(VERSION_FOLDER) python=3.11
-	$(VENV)/uv pip install --quiet --system-certs --python $(VERSION_FOLDER)/bin/python --reinstall-package fencelock \
-		target/wheels/dev/fencelock-*.whl -r tests/oldest-requirements.txt
-	cd bindings/python && FENCELOCK_TEST_TIER=all $(SERVERS) redis,mongodb,postgresql,mariadb,mysql $(VERSION_FOLDER)/bin/python -m pytest \
-		--junitxml=$(REPORTS)/pytest.xml $(patsubst %,tests/test_%.py,diagnostics eventlet gevent loop_in_greenlet prometheus redis_clients scenarios transaction_drivers) \
+	$(VERSION_VENV)
+	$(call install-pypi,-r tests/oldest-requirements.txt)
+	cd bindings/python && FENCELOCK_TEST_TIER=all $(SERVERS) redis,mongodb,postgresql,mariadb,mysql $(VERSION_PYTEST) \
+		$(patsubst %,tests/test_%.py,diagnostics eventlet gevent loop_in_greenlet prometheus redis_clients scenarios transaction_drivers) \
 		-k 'not ($(NOT_WITH_OLDEST))'
 
 # Runs in a copy of the package, so that its imports find the oldest OpenTelemetry.
