@@ -82,7 +82,8 @@
     <dependency>
       <groupId>net.javacrumbs.shedlock</groupId>
       <artifactId>shedlock-provider-redis-jedis4</artifactId>
-      <version>7.12.0</version>
+      <!-- The build's Maven repository has no later release of this module. -->
+      <version>5.12.0</version>
     </dependency>
     <!-- Logging of the peers must not be measured. -->
     <dependency>
