@@ -3,7 +3,7 @@
 
 VERSIONS := redis-6.2.5 redis-7.0 valkey-9.0.3 valkey-9.1.0 mongodb-5.0.3 zookeeper-3.6.0 zookeeper-3.8.6 \
 	postgresql-13.2 mysql-8.0.33 boot-3 node-26.1.0 python-3.15.0 \
-	sqlalchemy-1.4 sqlalchemy-2.0.23 django-4.2 oldest-pypi oldest-npm
+	sqlalchemy-1.4 sqlalchemy-2.0.31 django-4.2 oldest-pypi oldest-npm
 VERSION_STEPS = $(VERSIONS:%=version-%)
 VERSION_FOLDER = $(CURDIR)/target/tools/$@
 

@@ -49,7 +49,7 @@ def begin(way: str, product: str) -> Iterator[Shelf]:
             transaction = lock.transaction(engine) if "alchemy" in way else lock.transaction(pool)
         else:
             transaction = engine.begin() if "alchemy" in way else pool.connection()
-        db = stack.enter_context(transaction)
+        db: Any = stack.enter_context(transaction)
         execute = db.exec_driver_sql if "alchemy" in way else db.execute
         if "advisory" in way:
             execute("SELECT pg_advisory_xact_lock(hashtext(%s))", (product,))

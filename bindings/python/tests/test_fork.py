@@ -130,9 +130,11 @@ def test_g9_a_child_that_leaves_an_event_loop_reads_no_reply_for_its_parent(
     code = """
 # This is a plain callback, because asyncio hangs if a child leaves the task that forked it.
 def fork():
+    global tasks
+    tasks = asyncio.all_tasks()  # asyncio forgets them in the child
     pid = os.fork()
     if pid == 0:
-        sys.exit()  # asyncio.run then runs the loop again, to cancel its tasks
+        sys.exit()
     assert_child_succeeds(pid)
 
 async def work():
@@ -145,7 +147,13 @@ async def work():
         for lease in leases:
             await lease.release_async()
 
-asyncio.run(work())
+with asyncio.Runner() as runner:
+    try:
+        runner.run(work())
+    except SystemExit:  # the child runs the loop again, to cancel its tasks
+        for task in tasks:
+            task.cancel()
+        runner.get_loop().run_until_complete(asyncio.gather(*tasks, return_exceptions=True))
 """
     run(code, fork_url, name)
 

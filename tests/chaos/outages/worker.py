@@ -61,7 +61,7 @@ def connect_redis_py(url: str) -> Acquire:
     if parts.scheme == "redis":
         client = redis.Redis(*hosts[0])
     else:
-        client = redis.Sentinel(hosts).master_for(parts.path[1:])  # type: ignore[no-untyped-call]
+        client = redis.Sentinel(hosts).master_for(parts.path[1:])
 
     def acquire(name: str, waits: bool) -> Release | None:
         lock = client.lock(name, timeout=TTL)
