@@ -136,7 +136,8 @@ os._exit(0)
 
 def test_under_gevent_a_subprocess_runs_no_request_twice(folder: Path) -> None:
     code = f"""from gevent import monkey; monkey.patch_all(){START}
-import gevent, subprocess
+import gevent, subprocess, warnings
+warnings.filterwarnings("ignore", ".*multi-threaded, use of fork")  # gevent's subprocess forks
 
 def request(number):
     os.write(1, b"%d " % number)
