@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
+use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose};
 
 /// A certificate authority. Dropping it removes the files that it has written.
 pub struct CertificateAuthority {
@@ -17,6 +17,7 @@ impl CertificateAuthority {
         let mut params = CertificateParams::new(Vec::<String>::new()).unwrap();
         params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         Self::with_params(params)
     }
 
@@ -87,5 +88,7 @@ fn params(common_name: &str, alternative: Option<&str>, expiry_year: i32) -> Cer
     params.not_after = rcgen::date_time_ymd(expiry_year, 1, 1);
     // Without any extension, the certificate would be one of version 1.
     params.is_ca = IsCa::ExplicitNoCa;
+    // Python's `ssl` rejects a certificate without this extension, and an authority without key usages.
+    params.use_authority_key_identifier_extension = true;
     params
 }
