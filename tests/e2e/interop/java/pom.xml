@@ -71,7 +71,8 @@
     <dependency>
       <groupId>com.hazelcast</groupId>
       <artifactId>hazelcast</artifactId>
-      <version>5.7.0</version>
+      <!-- Later releases only have FencedLock with an Enterprise licence. -->
+      <version>5.4.0</version>
     </dependency>
     <dependency>
       <groupId>net.javacrumbs.shedlock</groupId>
