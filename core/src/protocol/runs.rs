@@ -72,21 +72,31 @@ impl GrantHistory {
 
     /// Returns the meaning of this run's reply to a renewal.
     pub(crate) fn judge_renewal(&self, reply: RenewReply, run: Run) -> RenewReply {
-        let last = self.confirmed_by.load(Ordering::Acquire);
         match reply {
             _ if self.is_forgotten() => RenewReply::Forgotten,
             RenewReply::Renewed(_) => {
                 self.confirm(run);
                 reply
             }
-            _ if last != run.number && last != 0 && run.number != 0 => RenewReply::Forgotten,
+            _ if self.is_new_to(run) => RenewReply::Forgotten,
             _ => reply,
         }
     }
 
-    /// Returns the meaning of a reply to a release.
-    pub(crate) fn judge_release(&self, reply: ReleaseReply) -> ReleaseReply {
-        if self.is_forgotten() { ReleaseReply::Lost } else { reply }
+    /// Returns the meaning of this run's reply to a release.
+    pub(crate) fn judge_release(&self, reply: ReleaseReply, run: Run) -> ReleaseReply {
+        match reply {
+            _ if self.is_forgotten() => ReleaseReply::Lost,
+            // This run may have granted the later lease without ever having this one.
+            ReleaseReply::Superseded if self.is_new_to(run) => ReleaseReply::Unknown,
+            _ => reply,
+        }
+    }
+
+    /// Returns true if another run than this one was the last to confirm the grant.
+    fn is_new_to(&self, run: Run) -> bool {
+        let last = self.confirmed_by.load(Ordering::Acquire);
+        last != run.number && last != 0 && run.number != 0
     }
 
     /// Returns the replication offset from which on a replica has this grant.

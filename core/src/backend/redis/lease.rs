@@ -178,9 +178,9 @@ impl RedisInner {
             Err(RequestError::MayBeReplaced) => spawn(self.clone().release_again(call, slot)),
             Err(error) => return Err(self.server.translate_error(&error)),
         }
-        let reply = replies::parse_release_reply(&reply.value)
+        let outcome = replies::parse_release_reply(&reply.value)
             .ok_or_else(|| self.server.unexpected_reply_error("a release"))?;
-        Ok(waiter.history.judge_release(reply))
+        Ok(waiter.history.judge_release(outcome, reply.run))
     }
 
     pub(super) async fn release_batch(&self, leases: &[(Arc<LockRequest>, Token)]) -> Result<bool> {

@@ -47,10 +47,21 @@ fn g1_a_lease_that_has_survived_a_restart_belongs_to_the_new_run() {
 #[test]
 fn g6_a_restored_key_makes_no_renewal_and_no_release_succeed() {
     let history = granted_by(Run::first(1));
-    assert_eq!(history.judge_release(ReleaseReply::Released), ReleaseReply::Released);
+    assert_eq!(
+        history.judge_release(ReleaseReply::Released, Run::first(1)),
+        ReleaseReply::Released
+    );
     history.forget();
     assert_eq!(history.judge_renewal(RENEWED, Run::first(1)), RenewReply::Forgotten);
-    assert_eq!(history.judge_release(ReleaseReply::Released), ReleaseReply::Lost);
+    assert_eq!(history.judge_release(ReleaseReply::Released, Run::first(1)), ReleaseReply::Lost);
+}
+
+#[test]
+fn g6_only_the_run_of_a_grant_knows_that_a_later_lease_has_followed_it() {
+    let judge = |reply, run| granted_by(Run::first(1)).judge_release(reply, Run::first(run));
+    assert_eq!(judge(ReleaseReply::Superseded, 1), ReleaseReply::Superseded);
+    assert_eq!(judge(ReleaseReply::Superseded, 2), ReleaseReply::Unknown);
+    assert_eq!(judge(ReleaseReply::Released, 2), ReleaseReply::Released);
 }
 
 #[test]

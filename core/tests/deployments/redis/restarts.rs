@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use fencelock::{Client, ErrorKind, Lease, LockOptions};
 use fencelock_testkit::proxy::Proxy;
-use fencelock_testkit::redis::{RedisCluster, RedisSentinel, RedisServer, calls};
+use fencelock_testkit::redis::{RedisCluster, RedisPair, RedisSentinel, RedisServer, calls};
 use futures_util::future::join_all;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
@@ -157,6 +157,22 @@ async fn g1_an_address_that_moves_to_a_running_server_gives_no_second_holder() {
         address.heal();
     };
     check_that_holders_go_first(&address.redis_url(), switch).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g6_a_repeated_release_reports_the_overlap_of_a_failover() {
+    let mut pair = RedisPair::start();
+    let network = Proxy::to(pair.primary.port());
+    let holder = lock(&Client::connect(&network.redis_url()).await.unwrap(), "a", LONG_TTL);
+    holder.acquire().await.unwrap().release().await.unwrap();
+    pair.attach_replica();
+    pair.detach_replica();
+    let lease = holder.acquire().await.unwrap();
+    network.pause_connections();
+    pair.fail_over();
+    spawn_rival(&pair.url(), "a").await.await.unwrap().release().await.unwrap();
+    network.redirect(pair.primary.port());
+    assert_eq!(lease.release().await.unwrap_err().kind(), ErrorKind::Lost);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
