@@ -35,6 +35,11 @@ impl Token {
         }
     }
 
+    /// Returns true if a turn that begins with this token can give a caller the `other` one.
+    pub(crate) fn has_in_block(self, other: Token) -> bool {
+        other.get().checked_sub(self.get()).is_some_and(|handovers| handovers < Token::BLOCK)
+    }
+
     /// Creates a token from `value`. Zero isn't a valid token, so it becomes 1.
     pub(crate) fn new_clamped(value: u64) -> Self {
         Token(NonZeroU64::new(value).unwrap_or(NonZeroU64::MIN))

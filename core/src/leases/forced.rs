@@ -1,27 +1,47 @@
-//! Ends a client's own leases when that client force-releases their name.
+//! Ends leases by force, including those of the calling client.
 
 use super::client_inner::ClientInner;
 use crate::backend::EventSink;
+use crate::error::Result;
 use crate::name::Name;
 use crate::protocol::owner::OwnerId;
 use crate::token::Token;
+
+/// Ends the lease with this token, or all leases of the name. Returns false if there were none.
+///
+/// A failed request may have ended the lease. It isn't retried, because the retry could end the next
+/// holder's lease too, or with a token report that it has ended nothing.
+pub(crate) async fn force_release(
+    client: &ClientInner,
+    name: &Name,
+    token: Option<Token>,
+) -> Result<bool> {
+    // The server only knows the first token of a turn, and only exclusive leases take turns.
+    let is_target = |first: Token, is_exclusive: bool| {
+        token.is_none_or(|token| first == token || is_exclusive && first.has_in_block(token))
+    };
+    let mut own = client.registry.leases();
+    own.retain(|held| held.waiter.name == *name && is_target(held.token, held.waiter.limit == 1));
+    let _own = BrokenGrants { client, owners: own.iter().map(|held| held.waiter.owner).collect() };
+    let Some(token) = token else { return client.backend.force_release(name).await };
+    if client.backend.force_release_lease(name, token).await? {
+        return Ok(true);
+    }
+    let holders = client.backend.inspect(name).await?.holders;
+    let mut firsts = holders.iter().filter(|it| it.limit == Some(1)).filter_map(|it| it.token);
+    match firsts.find(|first| *first != token && is_target(*first, true)) {
+        Some(first) => client.backend.force_release_lease(name, first).await,
+        None => Ok(false),
+    }
+}
 
 /// The grants that a client had before its forced release. Dropping this value revokes them.
 ///
 /// A failed or cancelled request counts too, because it may still reach the server. But drop the
 /// request first: a revoked grant is released, so a running request could end the next holder's.
-pub(crate) struct BrokenGrants<'a> {
+struct BrokenGrants<'a> {
     client: &'a ClientInner,
     owners: Vec<OwnerId>,
-}
-
-impl<'a> BrokenGrants<'a> {
-    /// Collects the grants of a name, or only the one that the backend knows by `token`.
-    pub(crate) fn new(client: &'a ClientInner, name: &Name, token: Option<Token>) -> Self {
-        let mut leases = client.registry.leases();
-        leases.retain(|held| held.waiter.name == *name && token.is_none_or(|it| held.token == it));
-        BrokenGrants { client, owners: leases.iter().map(|held| held.waiter.owner).collect() }
-    }
 }
 
 impl Drop for BrokenGrants<'_> {

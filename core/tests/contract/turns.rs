@@ -33,6 +33,7 @@ on_servers!(
     g6_an_earlier_caller_cannot_touch_its_successor,
     g6_concurrent_releases_spare_the_successor,
     g3_a_forced_release_ends_the_successor_and_skips_its_block,
+    g6_the_token_of_a_successor_ends_its_turn,
     g5_a_lone_caller_waits_for_two_turns_of_a_crowd_at_most,
     g4_a_successor_that_is_never_polled_blocks_no_other,
     g2_a_successor_is_renewed_until_its_own_max_hold_slow,
@@ -251,6 +252,22 @@ async fn g3_a_forced_release_ends_the_successor_and_skips_its_block(fixture: Fix
     assert!(later.token().get() >= first.token().get() + 16);
     assert_eq!(next.renew().await.unwrap_err().kind(), ErrorKind::Lost);
     assert_eq!((first.ended().await, next.ended().await), (LeaseEnd::Released, LeaseEnd::Lost));
+}
+
+async fn g6_the_token_of_a_successor_ends_its_turn(fixture: Fixture) {
+    let (client, other) = (fixture.client().await, fixture.client().await);
+    for operator in [&other, &client] {
+        let (first, next) = hand_over(&unfair(&client)).await;
+        for outside in [first.token().get() - 1, first.token().get() + 16] {
+            assert!(!operator.force_release_lease("a", outside).await.unwrap());
+        }
+        next.renew().await.unwrap();
+        assert!(operator.force_release_lease("a", next.token()).await.unwrap());
+        let later = other.lock("a").unwrap().acquire().await.unwrap();
+        assert!(!operator.force_release_lease("a", next.token()).await.unwrap());
+        assert_eq!(next.renew().await.unwrap_err().kind(), ErrorKind::Lost);
+        later.release().await.unwrap();
+    }
 }
 
 async fn g5_a_lone_caller_waits_for_two_turns_of_a_crowd_at_most(fixture: Fixture) {
