@@ -38,7 +38,9 @@ impl Lease {
     /// Bindings call this if the code that the lock protects never started.
     #[doc(hidden)]
     pub fn skip_min_hold(&self) {
-        self.0.leases.iter().for_each(|held| held.skip_min_hold());
+        if !self.0.client.is_forked() {
+            self.0.leases.skip_min_hold();
+        }
     }
 
     /// Disables the warning "lease lost" for this lease. Its renewals continue.
@@ -46,7 +48,9 @@ impl Lease {
     /// Bindings call this for a lease that its holder may leave to expire.
     #[doc(hidden)]
     pub fn expect_loss(&self) {
-        self.0.leases.iter().for_each(|held| held.expect_loss());
+        if !self.0.client.is_forked() {
+            self.0.leases.iter().for_each(|held| held.machine().reports_loss = false);
+        }
     }
 
     /// Returns the fencing token, which is greater than every earlier token of this name, with the

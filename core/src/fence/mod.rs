@@ -18,10 +18,11 @@ use self::machine::{Attempt, Machine, Moment, Options};
 pub use self::machine::{CONSTRAINT_NAME, DatabaseError, Dialect, Statement};
 use crate::error::{Error, Result};
 use crate::lease::Lease;
-use crate::leases::held_lease::{LeasePin, LeaseState};
+use crate::leases::held_lease::LeasePin;
 use crate::leases::lease_set::LeaseSet;
 use crate::lock::Lock;
 use crate::options::CallTimeout;
+use crate::protocol::lease::State;
 use crate::protocol::owner::OwnerId;
 use crate::runtime::clock::Instant;
 
@@ -118,7 +119,7 @@ impl Fence {
     pub fn write(&mut self, lease: &Lease, dialect: Dialect, start: Start) -> Result<Action> {
         lease.check_process()?;
         self.pin = lease.leases().iter().next().map(|held| held.pin());
-        if lease.leases().state() == LeaseState::Detached {
+        if lease.leases().state() == State::Detached {
             lease.check()?;
         }
         // Inside a block, a lost lease continues until another holder has written the fence.
@@ -178,7 +179,7 @@ impl Fence {
             matches!(result, Err(_) | Ok(Action::Rethrow | Action::Retry { release: true, .. }));
         if ends_lease && self.is_writing && self.machine.owns_lease() {
             for held in self.leases.iter().flat_map(LeaseSet::iter) {
-                held.skip_min_hold();
+                held.machine().skip_min_hold();
                 held.end_turn();
             }
         }

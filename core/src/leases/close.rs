@@ -10,8 +10,8 @@ use tokio::sync::oneshot;
 use super::client_inner::ClientInner;
 use super::held_lease::HeldLease;
 use super::local_queues::RequestSlots;
-use super::loss::LossCause;
-use super::release::release_lost_leases;
+use super::release::clean_up;
+use crate::protocol::lease::{Event, State};
 use crate::runtime::clock::{Instant, timeout};
 
 /// The maximum time that a close waits for pending releases.
@@ -42,7 +42,7 @@ impl ClientInner {
     /// Logs and releases the lost leases that the watchdog hasn't reached yet.
     pub(crate) async fn log_losses(self: &Arc<Self>) {
         let client = self.clone();
-        self.run_on_engine(async move { release_lost_leases(&client) }).await;
+        self.run_on_engine(async move { clean_up(&client, client.registry.leases()) }).await;
     }
 
     /// Runs `work` on the watchdog's thread, where it completes even if the caller stops waiting.
@@ -62,15 +62,10 @@ impl ClientInner {
         self.registry.wake_waiters();
         if mode != CloseMode::Plain {
             // The holders must be able to see the loss before the next holder can enter.
-            for held in self.held_leases() {
-                let was_lost = held.let_go();
-                held.revoke(LossCause::Closed, Instant::now());
-                if mode == CloseMode::AtExit && !was_lost {
-                    held.expect_loss();
-                }
-            }
+            let closed = Event::Closed { is_exit: mode == CloseMode::AtExit };
+            self.held_leases().iter().for_each(|held| _ = held.handle(closed, Instant::now()));
         }
-        release_lost_leases(&self);
+        clean_up(&self, self.registry.leases());
         let _ = timeout(CLOSE_TIMEOUT, self.settled()).await;
         let held = self.held_leases();
         if mode != CloseMode::Plain || (held.is_empty() && self.is_settled()) {
@@ -85,9 +80,9 @@ impl ClientInner {
         // No lease can begin once the last acquire has ended.
         self.settled().await;
         for held in self.held_leases() {
-            held.unlocked().await;
+            held.wait_while(State::has_lock).await;
         }
-        release_lost_leases(&self);
+        clean_up(&self, self.registry.leases());
         self.settled().await;
         self.disconnect().await;
     }
@@ -102,11 +97,7 @@ impl ClientInner {
 
     /// Returns the leases that are held, or that keep their locks after a loss.
     fn held_leases(&self) -> Vec<Arc<HeldLease>> {
-        self.registry
-            .leases()
-            .into_iter()
-            .filter(|held| held.is_held() || held.keeps_lock(Instant::now()))
-            .collect()
+        self.registry.leases().into_iter().filter(|held| held.state().has_lock()).collect()
     }
 }
 

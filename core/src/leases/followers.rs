@@ -11,8 +11,7 @@ use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio_util::task::TaskTracker;
 
 use super::client_inner::{ClientInner, ClientRef};
-use super::release::closed_for_a_while;
-use super::withdrawal::withdraw_all;
+use super::withdrawal::Withdrawal;
 use crate::backend::{Backend, ReplyFuture};
 use crate::error::{Error, Result};
 use crate::name::Name;
@@ -148,19 +147,15 @@ impl Followers {
         if granted == Ok(0) || self.client.is_forked() {
             return;
         }
-        let (client, first_round) = (self.client.clone(), self.withdrawals.token());
-        self.client.spawn_cleanup(async move {
-            let granted = match granted {
-                Err(TryRecvError::Empty) => tokio::select! {
-                    biased;
-                    grants = reply => grants.ok().map(|grants| grants.len()),
-                    () = closed_for_a_while(&client) => None,
-                },
+        let reply = Box::pin(async move {
+            match granted {
+                Err(TryRecvError::Empty) => reply.await.ok().map(|grants| grants.len()),
                 granted => granted.ok(),
-            };
-            let in_doubt = &requests[..granted.unwrap_or(requests.len())];
-            withdraw_all(&client, in_doubt, granted.is_none(), first_round).await
+            }
         });
+        let request_timeout = self.client.settings.retry_interval();
+        let withdrawal = Withdrawal { waiters: requests, reply, tombstone: false, request_timeout };
+        self.client.spawn_cleanup(withdrawal.send(self.client.clone(), self.withdrawals.token()));
     }
 
     /// Gives the followers back, and waits up to `timeout` for the backend's first replies.

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
-use super::client_inner::{ClientInner, ClientRef};
-use super::held_lease::{HeldLease, LeaseEnd, LeaseState};
-use super::loss::LossCause;
+use super::client_inner::ClientInner;
+use super::held_lease::{HeldLease, LeaseEnd};
 use crate::error::{Error, ErrorKind};
+use crate::protocol::lease::{Event, State};
+use crate::protocol::loss::LossCause;
 use crate::runtime::clock::Instant;
 
 /// One or more leases. The holder has all of them or none.
@@ -32,11 +33,6 @@ impl LeaseSet {
         self.0.iter()
     }
 
-    /// Replaces each lease with the result of `replacement`.
-    pub(crate) fn replace_each(&mut self, replacement: impl Fn(&Arc<HeldLease>) -> Arc<HeldLease>) {
-        self.0.iter_mut().for_each(|held| *held = replacement(held));
-    }
-
     pub(super) fn push(&mut self, held: Arc<HeldLease>) {
         self.0.push(held);
     }
@@ -51,7 +47,7 @@ impl LeaseSet {
         if self.is_known_as_held() {
             return None;
         }
-        self.0.iter().find(|held| held.is_lost() && !held.is_running_out()).map(|held| &**held)
+        self.0.iter().find(|held| held.loss_cause().is_some()).map(|held| &**held)
     }
 
     /// Returns the error that explains the loss, if a lease was lost.
@@ -82,7 +78,7 @@ impl LeaseSet {
     }
 
     fn is_known_as_held(&self) -> bool {
-        let status = self.first().set_status.as_ref();
+        let status = self.first().set_status.get();
         status.is_some_and(|status| status.are_all_held(|| self.deadline()))
     }
 
@@ -92,16 +88,21 @@ impl LeaseSet {
         Some(&self.0[index.ok()?])
     }
 
-    /// Returns the state of the whole set, which is [`LeaseState::Lost`] if any lease is lost.
-    pub(crate) fn state(&self) -> LeaseState {
+    /// Returns the state of the whole set, which is [`State::Lost`] if any lease is lost.
+    pub(crate) fn state(&self) -> State {
         match self.find_lost() {
-            Some(_) => LeaseState::Lost,
+            Some(_) => State::Lost,
             None => self.first().state(),
         }
     }
 
     pub(crate) fn deadline(&self) -> Instant {
         self.0.iter().map(|held| held.deadline()).min().unwrap_or(Instant::NEVER)
+    }
+
+    /// Disables `min_hold`, so that a release starts no cooldown.
+    pub(crate) fn skip_min_hold(&self) {
+        self.0.iter().for_each(|held| held.machine().skip_min_hold());
     }
 
     /// Waits until one of the leases ends. Cancel-safe.
@@ -116,12 +117,13 @@ impl LeaseSet {
 
     /// Stops all renewals as soon as one lease is lost. The holder may still be working, so the other
     /// names stay locked until it releases them, or until their deadlines.
-    pub(crate) fn run_out_after_loss(&self, client: &Arc<ClientInner>) {
-        let (leases, client) = (self.clone(), ClientRef::new(client.clone()));
+    pub(crate) fn run_out_after_loss(&self, client: &ClientInner) {
+        let leases = self.clone();
         client.engine.spawn(async move {
             if leases.ended().await == LeaseEnd::Lost {
-                let still_held = leases.iter().filter(|held| held.is_held());
-                still_held.for_each(|held| client.registry.stop_renewing(held));
+                leases
+                    .iter()
+                    .for_each(|held| _ = held.handle(Event::OtherNameLost, Instant::now()));
             }
         });
     }

@@ -1,8 +1,9 @@
 //! Acquires, renews and releases leases, in the same way for all backends.
 //!
-//! This module sends the requests and runs the timers, while the `protocol` module makes most of the
-//! decisions. Two rules depend on requests in flight, so they live here: `confirmations` decides
-//! when a release within a turn has succeeded, and `attempts` decides which late reply counts.
+//! This module sends the requests, runs the timers and reports their results as events, while the
+//! `protocol` module decides. Two rules depend on requests in flight, so they live here:
+//! `confirmations` decides when a release within a turn has succeeded, and `attempts` decides which
+//! late reply counts.
 
 pub(crate) mod acquire;
 mod attempts;
@@ -11,13 +12,14 @@ pub(crate) mod client_inner;
 pub(crate) mod close;
 mod confirmations;
 mod counters;
+pub(crate) mod events;
 mod followers;
 pub(crate) mod forced;
+mod grant;
 pub(crate) mod guard;
 pub(crate) mod held_lease;
 pub(crate) mod lease_set;
 pub(crate) mod local_queues;
-mod loss;
 mod offer;
 mod overdue;
 pub(crate) mod registry;

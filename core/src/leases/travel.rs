@@ -10,6 +10,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::limits::{MAX_DETACHED_BYTES, check_size};
 use crate::options::LockOptions;
 use crate::protocol::detached::{DetachedLease, checksum};
+use crate::protocol::lease::{Event, Limits};
 use crate::protocol::messages::{LockRequest, Predecessor};
 use crate::runtime::clock::Instant;
 
@@ -23,7 +24,7 @@ impl LeaseGuard {
         self.renew_for(ttl).await?;
         // A transaction may have begun during the renewal.
         self.check_detachable().map_err(|e| e.for_lock(name))?;
-        if !held.mark_detached() {
+        if !held.handle(Event::Detach, Instant::now()).found.is_held() {
             return self.check().and(Err(self.lost_error()));
         }
         self.client.registry.unregister(owner);
@@ -32,13 +33,14 @@ impl LeaseGuard {
             confirmations.confirm(held.fencing_token);
         }
         let lease = Predecessor { owner, token: held.token, needs_tombstone: held.needs_tombstone };
+        let Limits { renew, max_hold, min_hold } = held.machine().deadline.limits(Instant::now());
         let detached = DetachedLease {
             scope,
             lease,
             ttl,
-            renew: held.auto_renew,
-            max_hold: held.max_hold,
-            min_hold: held.remaining_cooldown(Instant::now()),
+            renew,
+            max_hold,
+            min_hold,
             group: held.group.clone(),
             name: name.clone(),
         };

@@ -5,16 +5,15 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 
 use super::client_inner::{ClientInner, ClientRef};
-use super::local_queues::QueueEntry;
 use super::overdue::keep_withdrawing;
 use super::release::{SpawnOnDrop, closed_for_a_while};
 use super::retry::Retry;
-use crate::backend::{ReplyFuture, reply_within};
+use crate::backend::reply_within;
 use crate::error::{Error, Result};
-use crate::protocol::messages::{AcquireReply, LockRequest, ReleaseReply};
+use crate::protocol::messages::{LockRequest, ReleaseReply};
 use crate::protocol::timing::RETRY_TIME;
 use crate::runtime::clock::{self, Instant, with_timeout};
 
@@ -27,57 +26,34 @@ pub(crate) const WITHDRAWAL_TIMEOUT: Duration = Duration::from_millis(35);
 /// this wait, a crowd that leaves would send two requests for each of its waiters.
 pub(super) const MAX_LEAVING_TIME: Duration = Duration::from_millis(250);
 
-/// A request to remove a cancelled or timed-out waiter from the backend.
-pub(crate) struct Withdrawal {
-    pub(crate) waiter: Arc<LockRequest>,
-    /// The acquire request whose reply is pending.
-    pub(crate) in_flight: Option<ReplyFuture<AcquireReply>>,
-    /// True if an unanswered acquire request may still reach the server. The server must then store
-    /// a tombstone, so that it rejects that request.
-    pub(crate) tombstone: bool,
-    pub(crate) request_timeout: Duration,
-    /// The waiter's entry in its local queue and its request slot, unless the waiter continues with
-    /// a new owner id.
-    pub(crate) entries: [Option<QueueEntry>; 2],
+/// The removal of one request's waiters from the backend: a waiter that gives up, or its followers.
+pub(super) struct Withdrawal {
+    pub(super) waiters: Arc<[Arc<LockRequest>]>,
+    /// The request's pending reply. It gives the number of waiters that the server may have stored,
+    /// or `None` if the request may still reach the server.
+    pub(super) reply: BoxFuture<'static, Option<usize>>,
+    /// True if an earlier request may still reach the server. The server must then store a tombstone,
+    /// so that it rejects that request.
+    pub(super) tombstone: bool,
+    pub(super) request_timeout: Duration,
 }
 
 impl Withdrawal {
-    /// Removes the waiter from the backend, and waits up to [`WITHDRAWAL_TIMEOUT`] for the reply.
-    /// After that, the request continues in the background.
-    pub(crate) async fn run(self, client: &Arc<ClientInner>) {
-        let work = SpawnOnDrop::new(client, self.into_future(client));
+    /// Removes the waiters, and waits up to [`WITHDRAWAL_TIMEOUT`] for the reply. After that, the
+    /// request continues in the background.
+    pub(super) async fn run(self, client: &Arc<ClientInner>, entries: impl Send + 'static) {
+        let work = SpawnOnDrop::new(client, self.leave_queue(client, entries));
         let _ = with_timeout(WITHDRAWAL_TIMEOUT, work).await;
     }
 
-    pub(crate) fn run_in_background(self, client: &Arc<ClientInner>) {
-        client.spawn_cleanup(self.into_future(client));
-    }
-
-    fn into_future(
+    /// Removes the waiters, and keeps their `entries` in the local queues meanwhile, for up to
+    /// [`MAX_LEAVING_TIME`].
+    pub(super) fn leave_queue<E: Send + 'static>(
         self,
         client: &Arc<ClientInner>,
-    ) -> impl Future<Output = Result<ReleaseReply>> + Send + use<> + 'static {
-        let client = ClientRef::new(client.clone());
-        let Withdrawal { waiter, in_flight, tombstone, request_timeout: timeout, entries } = self;
-        let withdraw = async move {
-            // `reply` outlives this wait, because dropping a request makes Redis reconnect first.
-            let mut reply = pin!(async {
-                let Some(in_flight) = in_flight else { return true };
-                matches!(with_timeout(timeout, in_flight).await, Some(Ok(_)))
-            });
-            let has_reply = tokio::select! {
-                biased;
-                has_reply = &mut reply => has_reply,
-                () = closed_for_a_while(&client) => false,
-            };
-            let tombstone = tombstone || !has_reply;
-            let reply = send_withdrawal(&client, &waiter, tombstone, timeout).await;
-            client.registry.unregister(waiter.owner);
-            if reply.as_ref().is_err_and(Error::is_transient) {
-                keep_withdrawing(&client, [waiter].into(), tombstone);
-            }
-            reply
-        };
+        entries: E,
+    ) -> impl Future<Output = Result<ReleaseReply>> + Send + use<E> + 'static {
+        let withdraw = self.send(ClientRef::new(client.clone()), ());
         async move {
             let mut withdraw = pin!(withdraw);
             let early_reply = clock::timeout(MAX_LEAVING_TIME, withdraw.as_mut()).await;
@@ -88,29 +64,39 @@ impl Withdrawal {
             }
         }
     }
-}
 
-/// Withdraws the followers of one request. `first_round` is dropped once each has had an attempt.
-///
-/// Between two rounds, only one of them is retried, so that an outage costs few requests.
-pub(super) async fn withdraw_all(
-    client: &ClientInner,
-    waiters: &[Arc<LockRequest>],
-    tombstone: bool,
-    first_round: impl Send,
-) -> Result<ReleaseReply> {
-    let timeout = client.settings.retry_interval();
-    let mut left = withdraw_once(client, waiters, tombstone).await;
-    drop(first_round);
-    while let Some((first, others)) = left.split_first() {
-        let reply = send_withdrawal(client, first, tombstone, timeout).await;
-        if reply.as_ref().is_err_and(Error::is_transient) {
-            keep_withdrawing(client, left.into(), tombstone);
-            return reply;
+    /// Removes the waiters. If there are several, `first_round` is dropped once each has had an
+    /// attempt, and only one of them is retried between two rounds, so that an outage costs few requests.
+    pub(super) async fn send(
+        self,
+        client: ClientRef,
+        first_round: impl Send,
+    ) -> Result<ReleaseReply> {
+        // `reply` outlives this wait, because dropping a request makes Redis reconnect first.
+        let Withdrawal { waiters, mut reply, tombstone, request_timeout } = self;
+        let stored = tokio::select! {
+            biased;
+            stored = &mut reply => stored,
+            () = closed_for_a_while(&client) => None,
+        };
+        let tombstone = tombstone || stored.is_none();
+        let mut left = waiters[..stored.unwrap_or(waiters.len())].to_vec();
+        if left.len() > 1 {
+            left = withdraw_once(&client, &left, tombstone).await;
+            drop(first_round);
         }
-        left = withdraw_once(client, others, tombstone).await;
+        let mut result = Ok(ReleaseReply::Released);
+        while let Some((first, others)) = left.split_first() {
+            result = send_withdrawal(&client, first, tombstone, request_timeout).await;
+            client.registry.unregister(first.owner);
+            if result.as_ref().is_err_and(Error::is_transient) {
+                keep_withdrawing(&client, left.into(), tombstone);
+                break;
+            }
+            left = withdraw_once(&client, others, tombstone).await;
+        }
+        result
     }
-    Ok(ReleaseReply::Released)
 }
 
 /// Sends one request for each waiter, and returns the waiters that need another.

@@ -8,6 +8,7 @@ use super::table::LOCK;
 use crate::config::settings::Settings;
 use crate::diagnostics::ADVICE;
 use crate::error::{Error, Result};
+use crate::protocol::lease::Limits;
 use crate::protocol::messages::NO_LIMIT;
 
 /// A renewed lease needs no long ttl, so a longer one is probably meant in milliseconds.
@@ -201,6 +202,10 @@ impl LockOptions {
                 "after a crash, this ttl blocks the lock for over an hour; check the unit"
             );
         }
+    }
+
+    pub(crate) fn limits(&self) -> Limits {
+        Limits { renew: self.renew, max_hold: self.max_hold, min_hold: self.min_hold }
     }
 
     fn can_take_turns(&self, settings: &Settings) -> bool {

@@ -3,7 +3,9 @@
 pub(crate) mod contact;
 pub(crate) mod detached;
 pub(crate) mod instant;
+pub(crate) mod lease;
 pub(crate) mod local_queue;
+pub(crate) mod loss;
 pub(crate) mod messages;
 pub(crate) mod owner;
 pub(crate) mod replicas;

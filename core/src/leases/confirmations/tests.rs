@@ -12,9 +12,9 @@ use crate::backend::{Backend, ReplyFuture};
 use crate::config::settings::BackendKind;
 use crate::diagnostics::guarantees::Guarantee;
 use crate::diagnostics::info::LockInfo;
-use crate::leases::registry::RenewPolicy;
 use crate::name::Name;
 use crate::options::{ClientOptions, LockOptions};
+use crate::protocol::lease::LeaseMachine;
 use crate::protocol::messages::ReleaseReply::{Lost, Released};
 use crate::protocol::messages::{AcquireMode, AcquireReply, LockRequest};
 use crate::protocol::owner::OwnerId;
@@ -125,9 +125,9 @@ impl Fixture {
         });
         let (now, options) = (Instant::now(), LockOptions::new());
         let grant = Grant { token: token(1), sent: now, deadline: now.plus(HOUR) };
-        let held = HeldLease::new(waiter, grant, &options, HOUR, false, now, Arc::default());
-        let held = Arc::new(held);
-        client.registry.add_lease(&held, RenewPolicy::Never);
+        let machine = LeaseMachine::new(waiter, grant, options.limits(), HOUR, true, now);
+        let held = Arc::new(HeldLease::new(machine, Arc::default()));
+        client.registry.add_lease(&held, now);
         Fixture { confirmations: Arc::default(), backend, client, held, task: Fuse::terminated() }
     }
 
@@ -220,7 +220,7 @@ async fn a_missing_grant_is_a_loss_for_the_holder_and_all_unconfirmed_callers() 
     turn.pass_on(2);
     turn.answer_renewal(FOUND);
     turn.answer_renewal(Ok(RenewReply::Lost));
-    assert!(turn.held.is_lost());
+    assert!(turn.held.state().is_lost());
     turn.pass_on(3);
     let outcomes = [1, 2, 3].map(|caller| turn.outcome(caller));
     assert_eq!(outcomes, [Some(Ok(Released)), Some(Ok(Lost)), Some(Ok(Lost))]);
@@ -280,7 +280,7 @@ async fn a_closing_client_releases_ahead_of_a_late_renewal_and_ignores_its_reply
     assert_eq!(turn.outcome(1), None);
     turn.answer_release(Released);
     assert_eq!(turn.outcome(1), Some(Ok(Released)));
-    assert!(!turn.held.is_lost());
+    assert!(!turn.held.state().is_lost());
 }
 
 #[tokio::test]

@@ -5,7 +5,7 @@ use tokio::time::timeout;
 
 use super::*;
 use crate::backend::mongodb::waiters::Position;
-use crate::leases::registry::Inbox;
+use crate::leases::events::Inbox;
 use crate::protocol::messages::NO_LIMIT;
 use crate::protocol::owner::ClientId;
 use crate::protocol::waiter::Notification;

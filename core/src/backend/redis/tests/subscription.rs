@@ -4,7 +4,7 @@ use fencelock_testkit::proxy::Proxy;
 use tokio::time::timeout;
 
 use super::*;
-use crate::leases::registry::Inbox;
+use crate::leases::events::Inbox;
 use crate::protocol::waiter::Notification;
 
 /// Returns the number of clients that listen on this client's channel.

@@ -5,8 +5,8 @@ use fencelock_testkit::zookeeper::{Action, Frame, Op};
 
 use super::*;
 use crate::leases::held_lease::HeldLease;
-use crate::leases::registry::RenewPolicy;
 use crate::options::LockOptions;
+use crate::protocol::lease::LeaseMachine;
 use crate::protocol::messages::ReleaseReply;
 use crate::protocol::waiter::Grant;
 use crate::runtime::clock;
@@ -138,16 +138,10 @@ async fn g2_the_end_of_a_session_is_reported_to_its_holders_at_once() {
     let now = clock::Instant::now();
     let deadline = now.plus(10 * TTL);
     let grant = Grant { token, sent: now, deadline };
-    let held = Arc::new(HeldLease::new(
-        waiter.clone(),
-        grant,
-        &LockOptions::new(),
-        TTL,
-        false,
-        now,
-        Arc::default(),
-    ));
-    fixture.registry.add_lease(&held, RenewPolicy::Never);
+    let lease =
+        LeaseMachine::new(waiter.clone(), grant, LockOptions::new().limits(), TTL, true, now);
+    let held = Arc::new(HeldLease::new(lease, Arc::default()));
+    fixture.registry.add_lease(&held, now);
     end_session(&fixture, &waiter).await;
     wait_until("the loss of the lease", || std::future::ready(!held.is_held())).await;
 }

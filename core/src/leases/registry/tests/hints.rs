@@ -6,9 +6,9 @@ use super::*;
 
 #[test]
 fn only_a_lease_that_lasts_is_watched_and_its_end_drops_the_watch() {
-    let mut entries = RegistryState { has_watches: true, ..RegistryState::default() };
+    let mut entries = Entries { has_watches: true, ..Entries::default() };
     for number in 1..=2 {
-        entries.add_lease(&lease(number, LockOptions::new()), RenewPolicy::Always, at(0));
+        entries.add_lease(&lease(number, LockOptions::new()), at(0));
     }
     assert_eq!(entries.set_alarm(at(0)), at(250));
     let (watch, count) = (Arc::new(()), Cell::new(0));
@@ -25,23 +25,23 @@ fn only_a_lease_that_lasts_is_watched_and_its_end_drops_the_watch() {
 #[test]
 fn g2_a_false_hint_starts_one_check_and_moves_no_deadline() {
     let held = lease(1, LockOptions::new().renew(false));
-    let mut entries = entries(&held, RenewPolicy::Never);
-    entries.suspect_loss(owner(1), at(1_000));
+    let mut entries = entries(&held);
+    entries.report(owner(1), Event::Hint, at(1_000));
     let round = one_renewal(&mut entries, at(1_000));
-    deliver_reply(&mut entries, round, 1_000, success(), 1_001);
+    deliver_reply(&mut entries, round, success(), 1_001);
     assert_eq!((held.deadline(), next(&entries)), (at(29_698), at(29_698)));
 }
 
 #[test]
 fn g2_a_hint_during_a_request_waits_for_the_reply_and_then_asks_again() {
     let held = auto_renewed_lease();
-    let mut entries = entries(&held, RenewPolicy::Always);
-    entries.suspect_loss(owner(1), at(1_000));
+    let mut entries = entries(&held);
+    entries.report(owner(1), Event::Hint, at(1_000));
     let round = one_renewal(&mut entries, at(1_000));
-    entries.suspect_loss(owner(1), at(1_001));
-    assert!(entries.take_due_leases(at(1_002)).renew.is_empty());
-    deliver_reply(&mut entries, round, 1_000, success(), 1_003);
+    entries.report(owner(1), Event::Hint, at(1_001));
+    assert!(entries.take_due_leases(at(1_002)).requests.is_empty());
+    deliver_reply(&mut entries, round, success(), 1_003);
     let round = one_renewal(&mut entries, at(1_003));
-    deliver_reply(&mut entries, round, 1_003, Ok(RenewReply::Lost), 1_004);
-    assert_eq!(held.state_at(at(1_004)), LeaseState::Lost);
+    deliver_reply(&mut entries, round, Ok(RenewReply::Lost), 1_004);
+    assert!(held.state_at(at(1_004)).is_lost());
 }

@@ -10,27 +10,27 @@ const DEADLINE: u64 = 29_698;
 /// One lease, its watchdog and its statistics.
 struct Fixture {
     held: Arc<HeldLease>,
-    entries: RegistryState,
+    entries: Entries,
     groups: GroupCounters,
 }
 
 impl Fixture {
     fn new(options: LockOptions) -> Self {
         let groups = GroupCounters::default();
-        let policy = if options.renew { RenewPolicy::Always } else { RenewPolicy::Never };
-        let held = Arc::new(counted_lease(1, options, groups.counters_for(None, "a")));
-        Fixture { entries: entries(&held, policy), held, groups }
+        let machine = machine(owner(1), options.limits(), false, 0, 0);
+        let held = Arc::new(HeldLease::new(machine, groups.counters_for(None, "a")));
+        Fixture { entries: entries(&held), held, groups }
     }
 
     /// Sends a renewal that gets its result at once. Returns true if the watchdog must warn.
     fn renew(&mut self, now: u64, result: Result<RenewReply>) -> bool {
         let id = one_renewal(&mut self.entries, at(now));
-        !deliver_reply(&mut self.entries, id, now, result, now).is_empty()
+        !deliver_reply(&mut self.entries, id, result, now).is_empty()
     }
 
     /// Returns the label and the words of the cause, as they are at `now`.
     fn cause(&self, now: u64) -> String {
-        assert_eq!(self.held.state_at(at(now)), LeaseState::Lost);
+        assert!(self.held.state_at(at(now)).is_lost());
         let cause = self.held.loss_cause().unwrap();
         format!("{}: {cause}", cause.label())
     }
@@ -67,7 +67,7 @@ fn a_loss_at_the_deadline_names_the_limit_that_was_reached() {
     for (options, deadline, cause) in deadlines() {
         let fixture = Fixture::new(options);
         assert_eq!(fixture.cause(deadline), cause);
-        fixture.held.revoke(LossCause::Revoked, at(deadline));
+        fixture.held.handle(Event::Revoked, at(deadline));
         assert_eq!((fixture.cause(deadline).as_str(), fixture.stats().expired), (cause, 1));
     }
 }
@@ -75,7 +75,7 @@ fn a_loss_at_the_deadline_names_the_limit_that_was_reached() {
 #[test]
 fn the_server_only_decides_the_cause_before_the_deadline_but_always_the_metric() {
     let notices: [fn(&HeldLease, Instant); 3] = [
-        |held, now| held.revoke(LossCause::Revoked, now),
+        |held, now| _ = held.handle(Event::Revoked, now),
         |held, now| finish_release(held, ReleaseReply::Lost, now),
         |held, now| finish_release(held, ReleaseReply::Unknown, now),
     ];
@@ -91,23 +91,23 @@ fn the_server_only_decides_the_cause_before_the_deadline_but_always_the_metric()
 }
 
 fn finish_release(held: &HeldLease, reply: ReleaseReply, now: Instant) {
-    assert_eq!(held.begin_release(), LeaseState::Held);
-    held.finish_release(reply, now);
+    assert_eq!(held.handle(Event::Release, at(0)).found, State::Held);
+    held.handle(Event::ReleaseReply(reply), now);
 }
 
 #[test]
 fn a_released_lease_has_no_cause() {
     let Fixture { held, .. } = Fixture::new(LockOptions::new());
     finish_release(&held, ReleaseReply::Released, at(99_000));
-    held.revoke(LossCause::Revoked, at(99_000));
+    held.handle(Event::Revoked, at(99_000));
     assert!(held.loss_cause().is_none());
 }
 
 #[test]
 fn a_forced_close_stays_the_cause() {
     let fixture = Fixture::new(LockOptions::new());
-    fixture.held.revoke(LossCause::Closed, at(1));
-    fixture.held.revoke(LossCause::Revoked, at(2));
+    fixture.held.handle(Event::Closed { is_exit: false }, at(1));
+    fixture.held.handle(Event::Revoked, at(2));
     assert_eq!(fixture.cause(99_000), "closed: its client was closed by force");
 }
 
@@ -124,7 +124,7 @@ fn a_loss_names_the_last_error_between_the_last_success_and_the_deadline() {
     let mut fixture = Fixture::new(LockOptions::new());
     fixture.renew(10_000, failure("reset"));
     fixture.renew(11_000, failure("refused"));
-    fixture.held.record_error(&Error::unavailable("too late"), at(DEADLINE));
+    fixture.held.handle(Event::Failed(&Error::unavailable("too late")), at(DEADLINE));
     assert!(fixture.cause(DEADLINE).ends_with("before its deadline (last error: refused)"));
 
     let mut fixture = Fixture::new(LockOptions::new());
@@ -136,15 +136,15 @@ fn a_loss_names_the_last_error_between_the_last_success_and_the_deadline() {
 #[test]
 fn a_fixed_lease_names_the_error_of_a_manual_renewal() {
     let fixture = Fixture::new(LockOptions::new().renew(false));
-    fixture.held.record_error(&Error::unavailable("refused"), at(10_000));
+    fixture.held.handle(Event::Failed(&Error::unavailable("refused")), at(10_000));
     assert_eq!(fixture.cause(DEADLINE), format!("{TTL} (last error: refused)"));
 }
 
 #[test]
 fn a_successor_in_a_turn_knows_the_error_of_its_grant() {
     let mut fixture = Fixture::new(LockOptions::new());
-    fixture.held.record_error(&Error::unavailable("refused"), at(1));
-    fixture.held = fixture.held.with_same_grant(&LockOptions::new(), at(2), Arc::default()).into();
+    fixture.held.handle(Event::Failed(&Error::unavailable("refused")), at(1));
+    fixture.held = successor(&fixture.held, 2);
     assert!(fixture.cause(DEADLINE).ends_with("(last error: refused)"));
 }
 
@@ -152,9 +152,12 @@ fn a_successor_in_a_turn_knows_the_error_of_its_grant() {
 fn a_fixed_lease_whose_session_ends_early_has_not_reached_its_ttl() {
     for (session_end, cause) in [(39_697, NO_ERROR), (39_698, TTL)] {
         let options = LockOptions::new().renew(false);
-        let held = counted_lease(1, options.clone(), Arc::default()).in_session(true).into();
+        let held = session_lease(options.clone());
         let fixture = Fixture { held, ..Fixture::new(options) };
-        fixture.held.extend(ms(30_000), at(10_000), Validity::Until(at(session_end)), at(10_000));
+        fixture.held.handle(
+            Event::Renewed(ms(30_000), at(10_000), Validity::Until(at(session_end))),
+            at(10_000),
+        );
         assert_eq!(fixture.cause(session_end), cause);
     }
 }
@@ -180,9 +183,9 @@ fn a_late_failure_counts_unless_the_lease_was_renewed_meanwhile() {
         let first = one_renewal(&mut fixture.entries, at(10_000));
         let second = one_renewal(&mut fixture.entries, at(12_000));
         if is_renewed {
-            deliver_reply(&mut fixture.entries, second, 12_000, success(), 12_001);
+            deliver_reply(&mut fixture.entries, second, success(), 12_001);
         }
-        let warnings = deliver_reply(&mut fixture.entries, first, 10_000, failure("x"), 14_000);
+        let warnings = deliver_reply(&mut fixture.entries, first, failure("x"), 14_000);
         assert_eq!((warnings.len() as u64, fixture.stats().renewal_failures), (count, count));
     }
 }
@@ -191,6 +194,6 @@ fn a_late_failure_counts_unless_the_lease_was_renewed_meanwhile() {
 fn a_failure_after_the_deadline_promises_no_retry() {
     let mut fixture = Fixture::new(LockOptions::new());
     let id = one_renewal(&mut fixture.entries, at(10_000));
-    assert!(deliver_reply(&mut fixture.entries, id, 10_000, failure("x"), DEADLINE).is_empty());
+    assert!(deliver_reply(&mut fixture.entries, id, failure("x"), DEADLINE).is_empty());
     assert_eq!(fixture.cause(DEADLINE), NO_ERROR);
 }

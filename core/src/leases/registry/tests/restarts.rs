@@ -3,32 +3,33 @@
 use super::*;
 
 /// Collects the work at `now`, which must be exactly one restore. Returns its ttl too.
-fn one_restore(entries: &mut RegistryState, now: u64) -> (RenewalId, Duration) {
+fn one_restore(entries: &mut Entries, now: u64) -> (Sent, Duration) {
     let work = entries.take_due_leases(at(now));
-    assert_eq!((work.restore.len(), work.renew.len(), work.lost.len()), (1, 0, 0));
-    (work.restore[0].1, work.restore[0].0.ttl)
+    let [(request, renewal)] = &work.requests[..] else { panic!("{:?}", work.requests) };
+    assert_eq!(request.purpose, Purpose::Restore);
+    assert!(work.lost.iter().all(|held| held.state_at(at(now)) == State::Kept));
+    (requests(&work)[0], renewal.ttl)
 }
 
 /// Returns a lease that a new run has lacked at 1,000 ms.
-fn forgotten_lease() -> (Arc<HeldLease>, RegistryState) {
+fn forgotten_lease() -> (Arc<HeldLease>, Entries) {
     let held = auto_renewed_lease();
-    let mut entries = entries(&held, RenewPolicy::Always);
-    entries.check_leases(Incident::ConnectionEnded, at(1_000));
+    let mut entries = entries(&held);
+    entries.report_incident(false, at(1_000));
     let round = one_renewal(&mut entries, at(1_000));
-    deliver_reply(&mut entries, round, 1_000, Ok(RenewReply::Forgotten), 1_000);
+    deliver_reply(&mut entries, round, Ok(RenewReply::Forgotten), 1_000);
     (held, entries)
 }
 
 #[test]
 fn g1_a_holder_asks_at_once_and_until_a_reply_but_only_warns_when_its_renewal_is_due() {
     let held = auto_renewed_lease();
-    let mut entries = entries(&held, RenewPolicy::Always);
-    entries.check_leases(Incident::ConnectionEnded, at(1_000));
+    let mut entries = entries(&held);
+    entries.report_incident(false, at(1_000));
     for now in (1_000..=10_000).step_by(250) {
         assert_eq!(next(&entries), at(now));
         let round = one_renewal(&mut entries, at(now));
-        let failures =
-            deliver_reply(&mut entries, round, now, Err(Error::unavailable("down")), now);
+        let failures = deliver_reply(&mut entries, round, Err(Error::unavailable("down")), now);
         assert_eq!(failures.len(), usize::from(now == 10_000), "{now}");
     }
 }
@@ -36,42 +37,43 @@ fn g1_a_holder_asks_at_once_and_until_a_reply_but_only_warns_when_its_renewal_is
 #[test]
 fn g2_a_check_moves_no_deadline_and_is_not_repeated() {
     let held = lease(1, LockOptions::new().renew(false));
-    let mut entries = entries(&held, RenewPolicy::Never);
-    entries.check_leases(Incident::ConnectionEnded, at(9_698));
-    let (check, round) = entries.take_due_leases(at(9_698)).renew.remove(0);
+    let mut entries = entries(&held);
+    entries.report_incident(false, at(9_698));
+    let work = entries.take_due_leases(at(9_698));
+    let (check, round) = (&work.requests[0].1, requests(&work)[0]);
     assert_eq!((check.ttl, check.is_confirmation), (ms(20_202), true));
-    deliver_reply(&mut entries, round, 9_698, success(), 9_700);
+    deliver_reply(&mut entries, round, success(), 9_700);
     assert_eq!((held.deadline(), next(&entries)), (at(29_698), at(29_698)));
 }
 
 #[test]
 fn g1_a_reply_from_before_the_incident_does_not_replace_the_check() {
-    let mut entries = entries(&auto_renewed_lease(), RenewPolicy::Always);
+    let mut entries = entries(&auto_renewed_lease());
     let round = one_renewal(&mut entries, at(10_000));
-    entries.check_leases(Incident::ConnectionEnded, at(10_001));
-    deliver_reply(&mut entries, round, 10_000, success(), 10_001);
+    entries.report_incident(false, at(10_001));
+    deliver_reply(&mut entries, round, success(), 10_001);
     assert_eq!(next(&entries), at(10_001));
 }
 
 #[test]
 fn g1_a_lease_is_checked_if_the_incident_came_between_its_grant_and_its_registration() {
-    let mut entries = RegistryState::default();
-    entries.check_leases(Incident::ConnectionEnded, at(5));
-    let later = lease_since(6, owner(2), &LockOptions::new(), Arc::default());
-    entries.add_lease(&Arc::new(later), RenewPolicy::Always, at(10));
+    let mut entries = Entries::default();
+    entries.report_incident(false, at(5));
+    let later = lease_since(6, owner(2), &LockOptions::new());
+    entries.add_lease(&later, at(10));
     assert_eq!(next(&entries), at(10_000));
-    entries.add_lease(&auto_renewed_lease(), RenewPolicy::Never, at(10));
+    entries.add_lease(&auto_renewed_lease(), at(10));
     assert_eq!(next(&entries), at(10));
 }
 
 #[test]
 fn connections_that_keep_ending_cause_four_checks_a_second() {
-    let mut entries = entries(&auto_renewed_lease(), RenewPolicy::Always);
+    let mut entries = entries(&auto_renewed_lease());
     let mut checks = 0;
     for now in 1_000..2_000 {
-        entries.check_leases(Incident::ConnectionEnded, at(now));
-        for (_, round) in entries.take_due_leases(at(now)).renew {
-            deliver_reply(&mut entries, round, now, success(), now);
+        entries.report_incident(false, at(now));
+        for round in requests(&entries.take_due_leases(at(now))) {
+            deliver_reply(&mut entries, round, success(), now);
             checks += 1;
         }
     }
@@ -81,12 +83,12 @@ fn connections_that_keep_ending_cause_four_checks_a_second() {
 #[test]
 fn g6_a_forgotten_lease_is_lost_and_restored_until_its_old_deadline() {
     let (held, mut entries) = forgotten_lease();
-    assert_eq!(held.state_at(at(1_000)), LeaseState::Lost);
+    assert!(held.state_at(at(1_000)).is_lost());
     let (round, _) = one_restore(&mut entries, 1_000);
-    deliver_reply(&mut entries, round, 1_000, Err(Error::unavailable("down")), 1_448);
+    deliver_reply(&mut entries, round, Err(Error::unavailable("down")), 1_448);
     let (round, ttl) = one_restore(&mut entries, 1_698);
     assert_eq!(ttl, ms(28_282));
-    deliver_reply(&mut entries, round, 1_698, Ok(RenewReply::Forgotten), 1_700);
+    deliver_reply(&mut entries, round, Ok(RenewReply::Forgotten), 1_700);
     assert_eq!(next(&entries), at(29_698));
     assert_eq!(entries.take_due_leases(at(29_698)).lost.len(), 1);
     assert_eq!(next(&entries), Instant::NEVER);
@@ -96,9 +98,9 @@ fn g6_a_forgotten_lease_is_lost_and_restored_until_its_old_deadline() {
 fn g1_only_another_run_restores_a_lease_again() {
     let (_, mut entries) = forgotten_lease();
     let (round, _) = one_restore(&mut entries, 1_000);
-    deliver_reply(&mut entries, round, 1_000, Ok(RenewReply::Forgotten), 1_001);
-    entries.check_leases(Incident::ConnectionEnded, at(2_000));
+    deliver_reply(&mut entries, round, Ok(RenewReply::Forgotten), 1_001);
+    entries.report_incident(false, at(2_000));
     assert_eq!(next(&entries), at(29_698));
-    entries.check_leases(Incident::ServerReplaced, at(3_000));
+    entries.report_incident(true, at(3_000));
     one_restore(&mut entries, 3_000);
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::diagnostics::describe::HumanDuration;
 use crate::error::Error;
-use crate::runtime::clock::Instant;
+use crate::protocol::instant::Instant;
 
 /// The cause of a loss, as the log and the error show it.
 #[derive(Clone, Debug)]
@@ -21,21 +21,23 @@ pub(crate) enum LossCause {
     Revoked,
     /// A forced close ended the lease.
     Closed,
+    /// The lease has run out after the loss of another name, which explains the loss instead.
+    OtherName,
 }
 
 impl LossCause {
     /// Returns the value of the log's field `cause`.
-    pub(super) fn label(&self) -> &'static str {
+    pub(crate) fn label(&self) -> &'static str {
         match self {
             LossCause::MaxHold(_) => "max_hold",
             LossCause::Ttl(_) => "ttl",
             LossCause::NoRenewal(_) => "no_renewal",
-            LossCause::Revoked => "revoked",
+            LossCause::Revoked | LossCause::OtherName => "revoked",
             LossCause::Closed => "closed",
         }
     }
 
-    pub(super) fn last_error(&self) -> Option<&Error> {
+    pub(crate) fn last_error(&self) -> Option<&Error> {
         match self {
             LossCause::Ttl(error) | LossCause::NoRenewal(error) => error.as_deref(),
             _ => None,
@@ -62,15 +64,16 @@ impl fmt::Display for LossCause {
                 "the server no longer has it (the server lost its data, or a program broke the lock)",
             ),
             LossCause::Closed => f.write_str("its client was closed by force"),
+            LossCause::OtherName => f.write_str("another name of its lock was lost"),
         }
     }
 }
 
 /// The last successful renewal of a lease, and the failures since then.
-#[derive(Clone, Default)]
-pub(super) struct RenewalHistory {
+#[derive(Clone, Debug, Default)]
+pub(crate) struct RenewalHistory {
     /// The instant at which the reply arrived.
     pub(super) renewed_at: Instant,
-    pub(super) last_error: Option<Arc<Error>>,
+    pub(crate) last_error: Option<Arc<Error>>,
     pub(super) has_warned: bool,
 }

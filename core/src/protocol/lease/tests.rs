@@ -1,0 +1,221 @@
+//! Tests of a lease's states, with plain numbers as instants. The tests of the registry have the
+//! times of its requests.
+
+use super::State::*;
+use super::*;
+use crate::name::Name;
+use crate::protocol::owner::OwnerId;
+
+const RENEWING: Limits = Limits { renew: true, max_hold: None, min_hold: Duration::ZERO };
+const RENEWED: RenewReply = RenewReply::Renewed(Validity::FullTtl);
+const DEADLINE: u64 = 29_698;
+
+pub(crate) const fn ms(n: u64) -> Duration {
+    Duration::from_millis(n)
+}
+
+/// Returns an instant that the real clock never reaches, so that only the test can end a lease.
+pub(crate) fn at(millis: u64) -> Instant {
+    Instant::from_nanos(0).plus(ms(1_000_000_000_000 + millis))
+}
+
+pub(crate) fn owner(number: u64) -> OwnerId {
+    format!("{number:024x}00000000").parse().unwrap()
+}
+
+/// Returns a lease of 30 s, whose request was `sent` and whose grant arrives `now`.
+pub(crate) fn machine(
+    owner: OwnerId,
+    limits: Limits,
+    is_in_session: bool,
+    sent: u64,
+    now: u64,
+) -> LeaseMachine {
+    let waiter = LockRequest {
+        owner,
+        name: Name::new("a").unwrap(),
+        ttl: ms(30_000),
+        limit: 1,
+        metadata: "".into(),
+        missed_claim: false,
+        history: Default::default(),
+    };
+    let grant =
+        Grant { token: Token::new(1).unwrap(), sent: at(sent), deadline: at(sent + DEADLINE) };
+    LeaseMachine::new(waiter.into(), grant, limits, ms(2_000), is_in_session, at(now))
+}
+
+/// Returns a lease that has reached `state` at 1 s.
+fn lease_in(state: State) -> LeaseMachine {
+    let events: &[Event<'_>] = match state {
+        Held => &[],
+        RunningOut => &[Event::OtherNameLost],
+        Kept => &[Event::Forgotten],
+        Clearing => &[Event::Revoked],
+        Releasing => &[Event::Release],
+        Lost => &[Event::Revoked, Event::CleanUp],
+        Released => &[Event::Release, Event::ReleaseReply(ReleaseReply::Released)],
+        Detached => &[Event::Detach],
+    };
+    let mut lease = machine(owner(1), RENEWING, false, 0, 0);
+    events.iter().for_each(|event| _ = lease.handle(*event, at(1_000)));
+    assert_eq!(lease.state(), state);
+    lease
+}
+
+/// Handles an event, and lists everything that it has done.
+fn effects(lease: &mut LeaseMachine, event: Event<'_>, now: u64) -> String {
+    let (state, deadline) = (lease.state, lease.deadline.get());
+    let (due, step) = (lease.due, lease.handle(event, at(now)));
+    let action = step.action.map(|action| match action {
+        Action::Send(Request { purpose: Purpose::Renew(_), .. }, _) => "renew".into(),
+        Action::Send(request, _) => format!("{:?}", request.purpose).to_lowercase(),
+        Action::Release { is_stored } => if is_stored { "release" } else { "try" }.into(),
+    });
+    let effects = [
+        (lease.state != state).then(|| format!("{:?}", lease.state)),
+        (lease.deadline.get() > deadline).then(|| "longer".into()),
+        (lease.deadline.get() < deadline).then(|| "shorter".into()),
+        (lease.state == state && lease.due == at(now) && due > at(now)).then(|| "ask".into()),
+        step.report.map(|report| if report == Report::Loss { "log" } else { "warn" }.into()),
+        action,
+    ];
+    effects.into_iter().flatten().collect::<Vec<String>>().join(" ")
+}
+
+/// Returns each event with its effects at 2 s, in the states from `Held` to `Releasing`. It has no
+/// effect in the three final states.
+#[rustfmt::skip]
+fn table(error: &Error) -> Vec<(Event<'_>, [&'static str; 5])> {
+    let request = |purpose| Request { purpose, number: 0, sent: at(1_500) };
+    let [renewal, check, restore] = [Purpose::Renew(ms(30_000)), Purpose::Check, Purpose::Restore].map(request);
+    let incident = |is_new_run| Event::Incident { is_new_run, ask_at: at(2_000) };
+    let short = Limits { max_hold: Some(ms(5_000)), ..RENEWING };
+    let session = Event::SessionExtended { until: at(60_000), has_recovered: true };
+    let release_reply = Event::ReleaseReply;
+    vec![
+        (Event::Clock,                                      ["", "", "", "", ""]),
+        (Event::Timer,                                      ["renew", "", "restore", "", ""]),
+        (Event::Reply(renewal, Ok(RENEWED)),                ["longer", "", "", "", ""]),
+        (Event::Reply(check, Ok(RENEWED)),                  ["", "", "", "", ""]),
+        (Event::Reply(renewal, Ok(RenewReply::Lost)),       ["Clearing", "Clearing", "", "", ""]),
+        (Event::Reply(check, Ok(RenewReply::Forgotten)),    ["Kept", "Kept", "", "", ""]),
+        (Event::Reply(restore, Ok(RenewReply::Forgotten)),  ["", "", "", "", ""]),
+        (Event::Reply(renewal, Err(error)),                 ["warn", "warn", "", "", ""]),
+        (Event::Reply(restore, Err(error)),                 ["", "", "", "", ""]),
+        (Event::Renewed(ms(30_000), at(1_500), Validity::FullTtl), ["longer", "", "", "", ""]),
+        (Event::Failed(error),                              ["", "", "", "", ""]),
+        (session,                                           ["longer", "", "", "", ""]),
+        (Event::SessionFailed(error),                       ["warn", "warn", "", "", ""]),
+        (Event::Hint,                                       ["ask", "ask", "", "", ""]),
+        (incident(false),                                   ["ask", "ask", "", "", ""]),
+        (incident(true),                                    ["ask", "ask", "", "", ""]),
+        (Event::Revoked,                                    ["Clearing", "Clearing", "Clearing", "", ""]),
+        (Event::Forgotten,                                  ["Kept", "Kept", "", "", ""]),
+        (Event::AllTaken(short),                            ["shorter", "", "", "", ""]),
+        (Event::OtherNameLost,                              ["RunningOut", "", "", "", ""]),
+        (Event::Closed { is_exit: false },                  ["Clearing", "Clearing", "Clearing", "", ""]),
+        (Event::Closed { is_exit: true },                   ["Clearing", "Clearing", "Clearing", "", ""]),
+        (Event::Detach,                                     ["Detached", "Detached", "", "", ""]),
+        (Event::Release,                                    ["Releasing", "Releasing", "Clearing", "", ""]),
+        (release_reply(ReleaseReply::Released),             ["", "", "", "", "Released"]),
+        (release_reply(ReleaseReply::Lost),                 ["", "", "", "", "Lost log"]),
+        (release_reply(ReleaseReply::Unknown),              ["", "", "", "", "Lost log"]),
+        (Event::CleanUp,                                    ["", "", "log", "Lost log try", ""]),
+    ]
+}
+
+#[test]
+fn g6_each_event_has_its_effect_in_each_state() {
+    for (event, expected) in table(&Error::unavailable("down")) {
+        let seen = State::ALL.map(|state| effects(&mut lease_in(state), event, 2_000));
+        assert_eq!(seen[..5], expected, "{event:?}");
+        assert_eq!(seen[5..], ["", "", ""], "{event:?}");
+    }
+}
+
+#[test]
+fn g2_no_event_after_the_deadline_keeps_the_lock() {
+    for (event, _) in table(&Error::unavailable("down")) {
+        for state in [Held, RunningOut, Kept] {
+            let mut lease = lease_in(state);
+            let step = lease.handle(event, at(DEADLINE));
+            assert_eq!((step.found, lease.deadline.get()), (Clearing, at(DEADLINE)), "{event:?}");
+            assert!(matches!(lease.state(), Clearing | Lost), "{state:?} {event:?}");
+        }
+    }
+}
+
+#[test]
+fn g6_no_two_events_lead_back_to_an_earlier_state() {
+    let error = Error::unavailable("down");
+    let events = Vec::from_iter(table(&error).into_iter().map(|(event, _)| event));
+    for (number, state) in State::ALL.into_iter().enumerate() {
+        assert_eq!(state as usize, number);
+        for (first, second) in events.iter().flat_map(|a| events.iter().map(move |b| (*a, *b))) {
+            let mut lease = lease_in(state);
+            lease.handle(first, at(2_000));
+            let between = lease.state();
+            lease.handle(second, at(3_000));
+            assert!(lease.state() as u8 >= between as u8, "{state:?} {first:?} {second:?}");
+            assert!(lease.state().is_lost() || !between.is_lost());
+        }
+    }
+}
+
+#[test]
+fn g7_only_a_lease_that_the_server_still_has_gets_a_release_with_retries() {
+    let (close, exit) = (Event::Closed { is_exit: false }, Event::Closed { is_exit: true });
+    for (state, event, expected) in [
+        (Held, close, "Lost log release"),
+        (Held, exit, "Lost release"),
+        (RunningOut, close, "Lost release"),
+        (RunningOut, Event::Revoked, "Lost try"),
+        (Kept, exit, "Lost log release"),
+        (Kept, Event::Release, "Lost log release"),
+        (Kept, Event::Revoked, "Lost log try"),
+        (Clearing, exit, "Lost log try"),
+    ] {
+        let mut lease = lease_in(state);
+        lease.handle(event, at(2_000));
+        assert_eq!(effects(&mut lease, Event::CleanUp, 2_000), expected, "{state:?} {event:?}");
+    }
+}
+
+#[test]
+fn g6_a_loss_is_logged_once() {
+    let mut lease = lease_in(Kept);
+    let events = [Event::CleanUp, Event::CleanUp, Event::Release, Event::CleanUp];
+    assert_eq!(
+        events.map(|it| effects(&mut lease, it, 2_000)),
+        ["log", "", "Clearing", "Lost release"]
+    );
+}
+
+#[test]
+fn g1_a_name_that_runs_out_is_still_checked() {
+    let mut lease = lease_in(RunningOut);
+    assert_eq!(
+        [Event::Hint, Event::Timer].map(|it| effects(&mut lease, it, 2_000)),
+        ["ask", "check"]
+    );
+}
+
+#[test]
+fn g6_a_successor_finds_out_that_its_grant_has_ended_since_the_release() {
+    for (event, is_forgotten) in [(Event::Revoked, false), (Event::Forgotten, true)] {
+        let mut lease = lease_in(Releasing);
+        assert!(!lease.is_revoked);
+        lease.handle(event, at(2_000));
+        assert_eq!((lease.is_revoked, lease.waiter.history.is_forgotten()), (true, is_forgotten));
+    }
+}
+
+#[test]
+fn g5_min_hold_counts_from_the_last_name_unless_it_is_skipped() {
+    let mut lease = lease_in(Held);
+    lease.handle(Event::AllTaken(Limits { min_hold: ms(5_000), ..RENEWING }), at(1_000));
+    assert_eq!(lease.deadline.limits(at(2_000)).min_hold, ms(4_000));
+    lease.skip_min_hold();
+    assert_eq!(lease.deadline.limits(at(2_000)).min_hold, Duration::ZERO);
+}
