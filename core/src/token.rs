@@ -20,7 +20,7 @@ impl Token {
     pub(crate) const LIMIT: u64 = 1 << 53;
 
     /// The number of tokens that an exclusive grant reserves for its turn, starting with its own.
-    /// The backend's next token is at least this much higher. The Lua scripts repeat the number.
+    /// The backend's next token is at least this much higher. `layout.lua` repeats the number.
     pub(crate) const BLOCK: u64 = 16;
 
     /// Returns the token as a number.

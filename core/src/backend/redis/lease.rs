@@ -9,8 +9,8 @@ use redis::{Cmd, Value};
 
 use super::error::RequestError;
 use super::replies::{self, AcquireScriptReply, parse_acquire_reply};
+use super::script_runner::{ReplicaWait, ScriptReply, ScriptRunner};
 use super::scripts::{self, Script};
-use super::transport::script_runner::{ReplicaWait, ScriptReply, ScriptRunner};
 use super::{RedisInner, owner_value, whole_millis};
 use crate::config::replicas::Replicas;
 use crate::error::Result;
@@ -19,6 +19,7 @@ use crate::protocol::messages::{
     Renewal,
 };
 use crate::protocol::replicas::DOUBT;
+use crate::protocol::runs::Run;
 use crate::protocol::timing::{INITIAL_BACKOFF, PollSchedule, Validity};
 use crate::runtime::clock::{Instant, sleep, with_timeout};
 use crate::runtime::task::spawn;
@@ -37,7 +38,8 @@ impl RedisInner {
             self.build_acquire(it, AcquireMode::Try, Some(previous)).0
         };
         let calls = Vec::from_iter(followers.iter().zip(previous).map(follow));
-        let reply = self.ask_for_grant(&scripts::ACQUIRE, &call, &calls, slot, waiter).await?;
+        let (verdict, reply) =
+            self.ask_for_grant(&scripts::ACQUIRE, &call, &calls, slot, waiter).await?;
         // A follower that the server has rejected ends the run, and then reports its own error.
         let tokens = reply.followers.iter().map_while(|it| parse_acquire_reply(it)?.token());
         let grant = |(token, follower): (Token, &Arc<LockRequest>)| {
@@ -46,7 +48,7 @@ impl RedisInner {
             (token, Validity::FullTtl)
         };
         let grants = tokens.zip(followers).map(grant).collect();
-        Ok((self.judge_acquire(&reply, mode)?, grants))
+        Ok((self.judge_acquire(verdict, reply.run, mode)?, grants))
     }
 
     /// Builds a call of the acquire script. A follower's call names the `previous` request.
@@ -72,9 +74,13 @@ impl RedisInner {
         (call, slot)
     }
 
-    fn judge_acquire(&self, reply: &ScriptReply, mode: AcquireMode) -> Result<AcquireReply> {
-        let (run, reply) = (reply.run, parse_acquire_reply(&reply.value));
-        match reply.ok_or_else(|| self.server.unexpected_reply_error("an acquire"))? {
+    fn judge_acquire(
+        &self,
+        reply: AcquireScriptReply,
+        run: Run,
+        mode: AcquireMode,
+    ) -> Result<AcquireReply> {
+        match reply {
             AcquireScriptReply::Reply(reply) => {
                 if reply == AcquireReply::Gone {
                     self.subscription.check_if_silent();
@@ -108,12 +114,11 @@ impl RedisInner {
         let (mut call, slot) = self.build_call(&scripts::TRANSFER, to, None);
         call.arg(whole_millis(to.ttl));
         call.arg(from.owner.to_string()).arg(from.token.get()).arg(u8::from(from.needs_tombstone));
-        let reply = self.ask_for_grant(&scripts::TRANSFER, &call, &[], slot, to).await?;
-        match parse_acquire_reply(&reply.value) {
-            Some(AcquireScriptReply::AlreadyGranted(token)) => {
+        match self.ask_for_grant(&scripts::TRANSFER, &call, &[], slot, to).await?.0 {
+            AcquireScriptReply::AlreadyGranted(token) => {
                 Ok(AcquireReply::Granted(token, Validity::FullTtl))
             }
-            Some(AcquireScriptReply::Reply(AcquireReply::Busy)) => Ok(AcquireReply::Busy),
+            AcquireScriptReply::Reply(AcquireReply::Busy) => Ok(AcquireReply::Busy),
             _ => Err(self.server.unexpected_reply_error("a transfer")),
         }
     }
@@ -126,7 +131,7 @@ impl RedisInner {
         followers: &[Cmd],
         slot: u16,
         waiter: &LockRequest,
-    ) -> Result<ScriptReply> {
+    ) -> Result<(AcquireScriptReply, ScriptReply)> {
         let (history, timeout_ms) = (&waiter.history, self.wait_timeout_ms(waiter.ttl));
         let replica_wait = match self.replicas.get() {
             Replicas::NONE => None,
@@ -135,9 +140,9 @@ impl RedisInner {
         };
         let runner = ScriptRunner { followers, ..self.runner(script, replica_wait) };
         let reply = self.send(runner, call, slot).await?;
-        let Some(token) = parse_acquire_reply(&reply.value).and_then(|it| it.token()) else {
-            return Ok(reply);
-        };
+        let verdict = parse_acquire_reply(&reply.value)
+            .ok_or_else(|| self.server.unexpected_reply_error("an acquire"))?;
+        let Some(token) = verdict.token() else { return Ok((verdict, reply)) };
         if let Err(cause) = &reply.acknowledged {
             let error = self.server.translate_error(cause).mark_request_applied();
             match cause {
@@ -151,7 +156,7 @@ impl RedisInner {
         }
         self.observe_token(token.get());
         history.confirm(reply.run);
-        Ok(reply)
+        Ok((verdict, reply))
     }
 
     pub(super) async fn release(

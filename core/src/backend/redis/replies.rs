@@ -87,6 +87,12 @@ pub(super) fn parse_renew_reply(reply: &Value) -> Option<RenewReply> {
     })
 }
 
+/// Returns true if the reply to ROLE comes from a server that has no locks of its own.
+pub(super) fn is_not_primary(role: &Value) -> bool {
+    let name = role.as_sequence().and_then(<[_]>::first).and_then(bytes);
+    matches!(name, Some(b"slave" | b"replica" | b"sentinel"))
+}
+
 pub(super) fn newer_layout_error() -> Error {
     Error::new(
         ErrorKind::Unsupported,

@@ -13,7 +13,7 @@ pub(crate) struct Script {
 macro_rules! script {
     ($($part:literal),+) => {
         ForkSafeLazy::new(|| {
-            let source = concat!($(include_str!($part)),+);
+            let source = concat!(include_str!("lua/layout.lua"), $(include_str!($part)),+);
             Script { source, sha1: redis::Script::new(source).get_hash().to_owned() }
         })
     };

@@ -285,10 +285,7 @@ impl Session<'_> {
                 }
             }
             Value::Push { kind: PushKind::Message, .. } => {
-                let message = Msg::from_owned_value(value)?;
-                if let Some(Message::Lost(owner)) = Message::parse(message.get_payload_bytes()) {
-                    events.on_loss_suspected(owner);
-                }
+                Message::deliver(&Msg::from_owned_value(value)?, &**events);
             }
             _ => return Some(value),
         }

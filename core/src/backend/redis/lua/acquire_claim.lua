@@ -7,8 +7,7 @@ if holder == ARGV[1] then
   -- The request may have been delayed past a renewal, so it must not shorten the expiry.
   redis.call('PEXPIRE', LOCK, math.max(ttl, redis.call('PTTL', LOCK)))
   if flag == 'W' then
-    -- The flag follows 16 digits and a space.
-    redis.call('SETRANGE', RECORD, '17', 'H')
+    redis.call('SETRANGE', RECORD, FLAG_OFFSET, 'H')
   end
   if token then
     return {'granted', tonumber(token)}

@@ -5,12 +5,8 @@
 do
   local LOCK, QUEUE, RECORD = KEYS[1], KEYS[2], KEYS[3]
   local caller, ttl, mode, highest_seen, limit = ARGV[1], ARGV[3], ARGV[4], ARGV[5], ARGV[6]
-  -- Both constants are those of common.lua.
-  local TOKEN_BLOCK, RECORD_TTL = 16, 600000
   -- The positions in a record such as '1798541606625175 R 1798541606625174', counted from 1.
-  local TOKEN_END, FLAG_START, FLAG_END = 16, 17, 19
-  -- Two times whose first 8 digits are equal lie within this many ms.
-  local RECENT_DIGITS, RECENT = 8, 100000
+  local FLAG_START, FLAG_END = 17, 19
 
   -- In a grace period, the word for that takes the place of a missing limit.
   if mode ~= 'poll' and not limit and redis.call('EXISTS', LOCK, QUEUE) == 0 then

@@ -1,16 +1,14 @@
 -- Grants a shared lease, or rejects a try for which the shared leases leave no room, if the lock
 -- has no queue and no expired lease. This fast path runs before common.lua, and does the work of
 -- `grant` and `group.save` in queue.lua.
-if (ARGV[6] or ARGV[4] == 'try') and ARGV[4] ~= 'poll' and ARGV[#ARGV] ~= 'grace' then
+if (ARGV[6] or ARGV[4] == 'try') and ARGV[4] ~= 'poll' and not IN_GRACE_PERIOD then
   local LOCK, QUEUE, RECORD, LEASES = KEYS[1], KEYS[2], KEYS[3], KEYS[4]
   local caller, mode, highest_seen, limit = ARGV[1], ARGV[4], ARGV[5], ARGV[6]
-  -- These constants are those of acquire_fast.lua.
-  local TOKEN_BLOCK, RECORD_TTL, RECENT_DIGITS, RECENT = 16, 600000, 8, 100000
-  local min_limit = holder and tonumber(string.match(holder, '^fl1:limit:(%d+)$'))
+  local min_limit = holder and tonumber(string.match(holder, '^' .. GROUP .. '(%d+)$'))
   local is_free = not holder and limit and redis.call('EXISTS', QUEUE, LEASES) == 0
 
   if is_free or min_limit and redis.call('EXISTS', QUEUE) == 0 then
-    local time, id = redis.call('TIME'), string.sub(caller, 5, 36)
+    local time, id = redis.call('TIME'), string.sub(caller, ID_START, ID_END)
     local now = time[1] * 1000000 + time[2]
     local ms = (now - now % 1000) / 1000
 
@@ -50,7 +48,7 @@ if (ARGV[6] or ARGV[4] == 'try') and ARGV[4] ~= 'poll' and ARGV[#ARGV] ~= 'grace
       redis.call('ZADD', LEASES, ms + ttl, caller, token, id)
       redis.call('PEXPIRE', LEASES, keep)
       -- The ttl is passed as text where possible, which saves a conversion.
-      redis.call('SET', LOCK, 'fl1:limit:' .. limit, 'PX', left == ttl and ARGV[3] or left)
+      redis.call('SET', LOCK, GROUP .. limit, 'PX', left == ttl and ARGV[3] or left)
       return token
     end
   end

@@ -51,14 +51,10 @@
 -- All times are the server's. Reads come before writes if a key of another type could raise an
 -- error, and a release begins with a write that a full server still allows.
 local LOCK, QUEUE, RECORD, LEASES = KEYS[1], KEYS[2], KEYS[3], KEYS[4]
--- A client adds this last argument while holders may still restore leases that the server forgot.
-local IN_GRACE_PERIOD = ARGV[#ARGV] == 'grace'
 -- Durations are in ms. QUEUE_TTL is a string, which saves a conversion in each redis.call.
-local QUEUE_TTL, RECORD_TTL, CLAIM_WINDOW, MAX_WAITER_TTL = '120000', 600000, 1000, 6000
+local QUEUE_TTL, CLAIM_WINDOW, MAX_WAITER_TTL = '120000', 1000, 6000
 -- Orders lie below this score, and expiries above it. The string is again for redis.call.
 local ID_SCORE_BASE, MAX_ORDER = 1e16, '1e16'
--- An exclusive grant reserves this many tokens, for handovers within its client.
-local TOKEN_BLOCK = 16
 
 -- These four variables are all the mutable state that the files of a script share.
 -- The token record, which stays empty until read_record finds one. Only write_record stores it.
@@ -87,7 +83,7 @@ end
 -- Owner values
 
 local function owner_id(owner)
-  return string.sub(owner, 5, 36)
+  return string.sub(owner, ID_START, ID_END)
 end
 
 local function client_id(owner)
@@ -109,7 +105,7 @@ end
 
 -- Returns the limit in the lock's value if shared leases hold the lock.
 local function parse_min_limit(holder)
-  return holder and tonumber(string.match(holder, '^fl1:limit:(%d+)$'))
+  return holder and tonumber(string.match(holder, '^' .. GROUP .. '(%d+)$'))
 end
 
 local function has_missed_claim(owner)

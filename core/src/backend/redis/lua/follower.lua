@@ -9,7 +9,7 @@ if KEYS[5] then
     if not redis.call('ZSCORE', KEYS[5], previous) then
       return {'busy'}
     end
-  elseif string.sub(redis.call('GET', KEYS[5]) or '', 5, 36) ~= previous then
+  elseif string.sub(redis.call('GET', KEYS[5]) or '', ID_START, ID_END) ~= previous then
     return {'busy'}
   end
 end

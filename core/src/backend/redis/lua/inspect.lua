@@ -5,7 +5,7 @@
 --   {owner value, ms, ..., owner id, token, ...} of the leases that share the lock}
 local value = redis.call('GET', KEYS[1])
 local time = redis.call('TIME')
-local leases = value and string.find(value, '^fl1:limit:')
+local leases = value and string.sub(value, 1, #GROUP) == GROUP
   and redis.call('ZRANGE', KEYS[4], 0, 2 * ARGV[2] - 1, 'WITHSCORES') or {}
 -- The tokens follow all owner values, so a truncated range may lack them.
 for index = 1, #leases == 4 * ARGV[2] and #leases or 0, 2 do

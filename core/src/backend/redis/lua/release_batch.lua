@@ -15,7 +15,6 @@ for index = 1, count do
 end
 redis.call('DEL', unpack(KEYS, 1, count))
 for index = 2 * count + 1, #KEYS do
-  -- The record's flag follows 16 digits and a space.
-  redis.call('SETRANGE', KEYS[index], '17', 'R')
+  redis.call('SETRANGE', KEYS[index], FLAG_OFFSET, 'R')
 end
 return 1

@@ -9,8 +9,6 @@ local holder
 do
   local LOCK, QUEUE, RECORD = KEYS[1], KEYS[2], KEYS[3]
   local caller, needs_tombstone, cooldown = ARGV[1], ARGV[4] ~= '0', ARGV[5]
-  -- The record's flag follows 16 digits and a space. A string saves a conversion in redis.call.
-  local FLAG_OFFSET = '17'
 
   holder = redis.call('GET', LOCK)
   if holder == caller and not needs_tombstone and not cooldown

@@ -9,7 +9,7 @@ local holder = redis.call('GET', KEYS[1])
 -- A replica that has never seen the token can't know if the lease has ended, so this makes it fail
 -- with READONLY, by a write that changes nothing. No other rejection may hide a loss.
 local function ended()
-  local newest_token = tonumber(string.sub(redis.call('GET', KEYS[2]) or '', 1, 16)) or 0
+  local newest_token = tonumber(string.sub(redis.call('GET', KEYS[2]) or '', 1, TOKEN_END)) or 0
   local reply = newest_token < tonumber(ARGV[3]) and redis.pcall('SETRANGE', KEYS[2], '0', '')
   if type(reply) == 'table' and string.find(reply.err, 'READONLY') then
     redis.call('SETRANGE', KEYS[2], '0', '')
@@ -20,18 +20,18 @@ end
 if holder == ARGV[1] then
   left = math.max(left, redis.call('PTTL', KEYS[1]))
   redis.call('PEXPIRE', KEYS[1], left)
-elseif KEYS[3] and holder and string.find(holder, '^fl1:limit:') then
+elseif KEYS[3] and holder and string.sub(holder, 1, #GROUP) == GROUP then
   local time, expiry = redis.call('TIME'), redis.call('ZSCORE', KEYS[3], ARGV[1])
   local ms = time[1] * 1000 + math.floor(time[2] / 1000)
   if not expiry or tonumber(expiry) <= ms then
     return ended()
   end
   -- The lock lasts as long as the longest lease. This script runs without common.lua to save time,
-  -- so math.ceil stands for lease_expiry, and 600000 for RECORD_TTL.
+  -- so math.ceil stands for lease_expiry.
   expiry, flag = math.max(math.ceil(expiry), ms + left), 'R'
   left = math.max(expiry - ms, redis.call('PTTL', KEYS[1]))
   redis.call('PEXPIRE', KEYS[1], left)
-  redis.call('PEXPIRE', KEYS[3], 600000 + left)
+  redis.call('PEXPIRE', KEYS[3], RECORD_TTL + left)
   redis.call('ZADD', KEYS[3], expiry, ARGV[1])
 else
   return ended()
@@ -43,8 +43,8 @@ if record_left == -2 then
   local time = redis.call('TIME')
   local ahead = math.floor(ARGV[3] / 1000) - time[1] * 1000 - math.floor(time[2] / 1000)
   local text = string.format('%016.0f %s %016.0f', ARGV[3], flag, ARGV[3] - 1)
-  redis.call('SET', KEYS[2], text, 'PX', 600000 + math.max(left, ahead))
-elseif record_left < 500000 + left then
-  redis.call('PEXPIRE', KEYS[2], 600000 + left)
+  redis.call('SET', KEYS[2], text, 'PX', RECORD_TTL + math.max(left, ahead))
+elseif record_left < RECORD_TTL - RECENT + left then
+  redis.call('PEXPIRE', KEYS[2], RECORD_TTL + left)
 end
 return 1

@@ -14,10 +14,11 @@ use redis::{
 };
 
 use super::connector::Connector;
-use super::replication::{SharedWait, is_not_primary};
 use super::socket::SocketState;
 use super::system::DirectDriver;
 use crate::backend::redis::error::RequestError;
+use crate::backend::redis::replication::SharedWait;
+use crate::backend::redis::replies::is_not_primary;
 use crate::backend::redis::runs::Primary;
 use crate::backend::redis::topology::endpoint::Endpoint;
 use crate::backend::redis::topology::sentinel::{PRIMARY_CACHE_TTL, Sentinels};
@@ -61,7 +62,7 @@ pub(crate) struct Connection {
     address: ConnectionAddr,
     /// The primary's replica count when the connection was opened. It is set only with Sentinel.
     initial_replica_count: AtomicUsize,
-    pub(super) shared_wait: SharedWait,
+    pub(in crate::backend::redis) shared_wait: SharedWait,
     /// The server's run, once a request has asked for it.
     primary: Mutex<Option<Arc<Primary>>>,
     is_watched: AtomicBool,

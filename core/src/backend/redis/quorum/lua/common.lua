@@ -9,13 +9,13 @@
 --         - a mark -> MARK_BASE + expiry in microseconds. The marks are "<owner id>" for a live
 --           waiter, "ended <owner id>", "revoked <owner id>" and "reserved"
 local LOCK, NOTES, RECORD = KEYS[1], KEYS[2], KEYS[3]
-local RECORD_TTL, TOMBSTONE_TTL, MARK_BASE, LAST_ROUND = 600000, 120000, 1e16, 2 ^ 53
+local TOMBSTONE_TTL, MARK_BASE, LAST_ROUND = 120000, 1e16, 2 ^ 53
 -- The microseconds for which one client may keep passing the lock among its own callers.
 local TURN = 50000
 local MAX_CHECKED_WAITERS = 16
 
 local function owner_id(owner)
-  return string.sub(owner, 5, 36)
+  return string.sub(owner, ID_START, ID_END)
 end
 
 local function client_id(owner)

@@ -6,8 +6,6 @@
 local WAITER_TTL = 1000
 -- Tokens use a coarse clock, so that the servers usually choose the same one.
 local TICK = 10000
--- A grant reserves this many tokens, for handovers within its client.
-local TOKEN_BLOCK = 16
 local ttl, new_round, mode = tonumber(ARGV[2]), tonumber(ARGV[4]), ARGV[5]
 
 read_status()

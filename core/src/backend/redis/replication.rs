@@ -1,4 +1,4 @@
-//! Waits until a grant counts with `replicas=auto`. [`crate::protocol::replicas`] has the rules.
+//! Decides whether a write counts with `replicas=auto`. [`crate::protocol::replicas`] has the rules.
 //!
 //! WAIT blocks its connection, so one WAIT for each grant would add up behind a frozen replica, and
 //! all attempts would time out without a reason. So a WAIT only follows an attempt that is alone on
@@ -14,12 +14,12 @@ use futures_util::future::Shared;
 use redis::{Pipeline, RedisResult, Value, cmd, from_redis_value};
 use tokio::sync::oneshot;
 
-use super::connection::Connection;
-use crate::backend::redis::error::RequestError;
-use crate::backend::redis::replies::{bytes, parse_unsigned};
-use crate::backend::redis::runs::Primary;
-use crate::backend::redis::topology::endpoint::Endpoint;
-use crate::backend::redis::topology::slots::lists_replica;
+use super::error::RequestError;
+use super::replies::{bytes, is_not_primary, parse_unsigned};
+use super::runs::Primary;
+use super::topology::endpoint::Endpoint;
+use super::topology::slots::lists_replica;
+use super::transport::connection::Connection;
 use crate::protocol::replicas::{Backing, Questions, Report};
 use crate::protocol::runs::GrantHistory;
 use crate::runtime::clock::{Instant, with_timeout};
@@ -30,12 +30,6 @@ use crate::token::Token;
 const WAIT_TIMEOUT_MS: u64 = 50;
 /// The time after which an unanswered WAIT stops keeping a dead connection open.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// Returns true if the reply to ROLE comes from a server that has no locks of its own.
-pub(super) fn is_not_primary(role: &Value) -> bool {
-    let name = role.as_sequence().and_then(<[_]>::first).and_then(bytes);
-    matches!(name, Some(b"slave" | b"replica" | b"sentinel"))
-}
 
 /// Parses a primary's reply to ROLE, which lists only online replicas. Returns `None` for the
 /// shapes of Dragonfly, Kvrocks and KeyDB, which lack the offsets.
@@ -48,7 +42,37 @@ fn parse_role(role: &Value) -> Option<Report> {
     Some(Report { written: u64::try_from(*written).ok()?, acknowledged, replicas: replicas.len() })
 }
 
+/// The writes that a failover under Sentinel can undo, from the least careful one on.
+#[derive(Clone, Copy)]
+pub(super) enum Write {
+    Renewal,
+    Release,
+    Grant { is_acknowledged: bool },
+}
+
 impl Primary {
+    /// Fails if this primary may have been replaced, so that a write that began at `started` is void.
+    pub(super) fn judge_failover(
+        &self,
+        endpoint: &Endpoint,
+        connection: &Connection,
+        write: Write,
+        started: Instant,
+    ) -> Result<(), RequestError> {
+        let Endpoint::Primary(sentinels) = endpoint else { return Ok(()) };
+        let (backing, now) = (sentinels.backing(connection.address(), started), Instant::now());
+        let replicas = self.replicas();
+        match write {
+            _ if backing == Backing::Failover => Err(RequestError::FailingOver),
+            Write::Renewal => Ok(()),
+            _ if !replicas.doubt_left(now).is_zero() => Err(RequestError::MayBeReplaced),
+            Write::Grant { is_acknowledged } if !replicas.counts(is_acknowledged, backing, now) => {
+                Err(RequestError::CutOff)
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Records a reply to ROLE.
     pub(crate) fn observe(
         &self,
@@ -142,16 +166,8 @@ impl<'a> Attempt<'a> {
                 self.wait_for_replica(&grant, self.primary.observe(role)?).await?
             }
         };
-        let Endpoint::Primary(sentinels) = grant.endpoint else { return Ok(()) };
-        let (backing, now) =
-            (sentinels.backing(self.connection.address(), self.started), Instant::now());
-        let replicas = self.primary.replicas();
-        match backing {
-            _ if replicas.counts(is_acknowledged, backing, now) => Ok(()),
-            Backing::Minority if replicas.doubt_left(now).is_zero() => Err(RequestError::CutOff),
-            Backing::Failover => Err(RequestError::FailingOver),
-            _ => Err(RequestError::MayBeReplaced),
-        }
+        let write = Write::Grant { is_acknowledged };
+        self.primary.judge_failover(grant.endpoint, self.connection, write, self.started)
     }
 
     /// Returns true once a replica has the grant, or false if no replica is there to wait for.

@@ -1,4 +1,4 @@
-//! Runs script calls on one server.
+//! Runs script calls on one server, by the rules for its [run](super::runs) and its replicas.
 //!
 //! Some commands must share a pipeline: ASKING comes before the call, and WAIT or ROLE after it. If
 //! the server doesn't know the script, the call is retried with the script's source.
@@ -8,17 +8,15 @@ use std::sync::Arc;
 
 use redis::{Arg, Cmd, Pipeline, Value};
 
-use super::connection::Connection;
-use super::manager::ConnectionManager;
-use super::replication::{Attempt, Grant};
-use crate::backend::redis::error::RequestError;
-use crate::backend::redis::keys::slot;
-use crate::backend::redis::replies::{parse_acquire_reply, parse_unsigned};
-use crate::backend::redis::runs::{Primary, Runs};
-use crate::backend::redis::scripts::{self, Script};
-use crate::backend::redis::topology::endpoint::Endpoint;
-use crate::backend::redis::{RedisInner, Route};
-use crate::protocol::replicas::Backing;
+use super::error::RequestError;
+use super::keys::slot;
+use super::replication::{Attempt, Grant, Write};
+use super::replies::{parse_acquire_reply, parse_unsigned};
+use super::runs::{Primary, Runs};
+use super::scripts::{self, Script};
+use super::transport::connection::Connection;
+use super::transport::manager::ConnectionManager;
+use super::{RedisInner, Route};
 use crate::protocol::runs::{GrantHistory, Run};
 use crate::runtime::clock::Instant;
 
@@ -71,7 +69,7 @@ pub(crate) struct ScriptReply {
 
 /// Runs calls of one script, and waits for the replicas if `replica_wait` is set.
 #[derive(Clone, Copy)]
-pub(in crate::backend::redis) struct ScriptRunner<'a> {
+pub(super) struct ScriptRunner<'a> {
     pub(crate) script: &'a Script,
     pub(crate) replica_wait: Option<ReplicaWait<'a>>,
     /// The backend, if the calls concern its own leases and so must follow the rules for restarts.
@@ -156,23 +154,18 @@ impl<'a> ScriptRunner<'a> {
         let followers = Vec::from_iter(replies.by_ref().take(self.followers.len()));
         let followers = followers.into_iter().map_while(Result::ok).collect();
         let endpoint = manager.endpoint();
-        let acknowledged = match (self.replica_wait, attempt, endpoint) {
-            (Some(ReplicaWait::Count { replicas, timeout_ms }), ..) => {
+        let acknowledged = match (self.replica_wait, attempt) {
+            (Some(ReplicaWait::Count { replicas, timeout_ms }), _) => {
                 check_replicas_acknowledged(replies.next(), replicas, timeout_ms)
             }
-            (Some(ReplicaWait::Auto { history, timeout_ms }), Some(attempt), _) => {
+            (Some(ReplicaWait::Auto { history, timeout_ms }), Some(attempt)) => {
                 let token = parse_acquire_reply(&value).and_then(|reply| reply.token());
                 let grant = token.map(|token| Grant { history, token, timeout_ms, endpoint, slot });
                 attempt.finish(replies, grant).await
             }
-            (Some(ReplicaWait::NoFailover), _, Endpoint::Primary(sentinels)) => {
+            (Some(ReplicaWait::NoFailover), _) => {
                 let _ = replies.next().map(|role| primary.observe(role));
-                let doubt = primary.replicas().doubt_left(Instant::now());
-                match sentinels.backing(connection.address(), started) {
-                    Backing::Failover => Err(RequestError::FailingOver),
-                    _ if !doubt.is_zero() => Err(RequestError::MayBeReplaced),
-                    _ => Ok(()),
-                }
+                primary.judge_failover(endpoint, connection, Write::Release, started)
             }
             _ => Ok(()),
         };
@@ -225,21 +218,21 @@ impl<'a> ScriptRunner<'a> {
         let Some(first) = calls.cmd_iter().next() else { return Ok(Vec::new()) };
         let manager = self.manager(manager);
         let connection = manager.connection().await?;
-        let run = match self.known_primary(&connection, first) {
-            Some(primary) => primary.run,
+        let primary = match self.known_primary(&connection, first) {
+            Some(primary) => primary,
             None => match self.find_primary(&manager, &connection, first, false).await {
                 // The other calls may have other slots, so each needs its own redirection.
-                Err(error) if error.redirection().is_some() => Run::default(),
-                primary => primary?.run,
+                Err(error) if error.redirection().is_some() => Arc::default(),
+                primary => primary?,
             },
         };
-        let (results, acknowledged) = match (self.replica_wait, manager.endpoint()) {
-            (Some(ReplicaWait::NoFailover), Endpoint::Primary(sentinels)) => {
-                let backing = sentinels.backing(connection.address(), Instant::now());
-                let error = (backing == Backing::Failover).then_some(RequestError::FailingOver);
-                (manager.send_all_on(&connection, calls).await?, error.map_or(Ok(()), Err))
+        let (results, acknowledged) = match self.replica_wait {
+            Some(ReplicaWait::NoFailover) => {
+                let (endpoint, now) = (manager.endpoint(), Instant::now());
+                let verdict = primary.judge_failover(endpoint, &connection, Write::Renewal, now);
+                (manager.send_all_on(&connection, calls).await?, verdict)
             }
-            (Some(ReplicaWait::Count { replicas, timeout_ms }), _) => {
+            Some(ReplicaWait::Count { replicas, timeout_ms }) => {
                 let mut commands = calls.clone();
                 commands.add_command(wait_command(replicas, timeout_ms));
                 let mut results = manager.send_all_on(&connection, &commands).await?;
@@ -252,7 +245,7 @@ impl<'a> ScriptRunner<'a> {
             value,
             followers: Vec::new(),
             acknowledged: acknowledged.clone(),
-            run,
+            run: primary.run,
         };
         Ok(results.into_iter().map(|result| result.map(reply)).collect())
     }
