@@ -1,4 +1,4 @@
-//! Decides when a grant on a Redis primary counts, with `replicas=auto`.
+//! Decides when a write on a Redis primary counts, with `replicas=auto`.
 //!
 //! - **A grant waits for one replica**, because a failover would otherwise lose it.
 //! - **A silent replica doesn't stop all locks.** The wait only guards against a primary that is cut
@@ -37,6 +37,25 @@ pub(crate) enum Backing {
     Minority,
     /// A sentinel is promoting a replica, or has done so.
     Failover,
+}
+
+/// The writes that a failover can undo.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Write {
+    Renewal,
+    Release,
+    Grant { is_acknowledged: bool },
+}
+
+/// The reason why a write that the primary has applied doesn't count.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Void {
+    /// A sentinel is replacing the primary.
+    FailingOver,
+    /// The primary has just lost a replica, which may be its successor.
+    MayBeReplaced,
+    /// Neither a replica nor most sentinels vouch for the primary.
+    CutOff,
 }
 
 /// The questions that follow an attempt in the same write.
@@ -95,22 +114,22 @@ impl ReplicaWatch {
         self.behind_since.is_some_and(|since| since.until(now) >= SILENCE)
     }
 
-    /// Returns the time for which the primary may have been replaced without the sentinels' word.
-    pub(crate) fn doubt_left(&self, now: Instant) -> Duration {
-        now.until(self.doubt_until)
-    }
-
-    /// Returns true if a grant counts under Sentinel.
+    /// Decides whether a write counts under Sentinel.
     ///
     /// A primary that this client has never seen with a replica needs no majority, because a
     /// failover often takes a sentinel's host along with the old primary.
-    pub(crate) fn counts(&self, is_acknowledged: bool, backing: Backing, now: Instant) -> bool {
-        self.doubt_left(now).is_zero()
-            && match backing {
-                Backing::Majority => true,
-                Backing::Minority => is_acknowledged || !self.has_had_replica,
-                Backing::Failover => false,
+    pub(crate) fn judge(&self, write: Write, backing: Backing, now: Instant) -> Result<(), Void> {
+        match (write, backing) {
+            (_, Backing::Failover) => Err(Void::FailingOver),
+            (Write::Renewal, _) => Ok(()),
+            _ if now < self.doubt_until => Err(Void::MayBeReplaced),
+            (Write::Grant { is_acknowledged: false }, Backing::Minority)
+                if self.has_had_replica =>
+            {
+                Err(Void::CutOff)
             }
+            _ => Ok(()),
+        }
     }
 }
 

@@ -20,7 +20,7 @@ use super::runs::Primary;
 use super::topology::endpoint::Endpoint;
 use super::topology::slots::lists_replica;
 use super::transport::connection::Connection;
-use crate::protocol::replicas::{Backing, Questions, Report};
+use crate::protocol::replicas::{Questions, Report, Void, Write};
 use crate::protocol::runs::GrantHistory;
 use crate::runtime::clock::{Instant, with_timeout};
 use crate::runtime::engine::Engine;
@@ -42,14 +42,6 @@ fn parse_role(role: &Value) -> Option<Report> {
     Some(Report { written: u64::try_from(*written).ok()?, acknowledged, replicas: replicas.len() })
 }
 
-/// The writes that a failover under Sentinel can undo, from the least careful one on.
-#[derive(Clone, Copy)]
-pub(super) enum Write {
-    Renewal,
-    Release,
-    Grant { is_acknowledged: bool },
-}
-
 impl Primary {
     /// Fails if this primary may have been replaced, so that a write that began at `started` is void.
     pub(super) fn judge_failover(
@@ -61,16 +53,7 @@ impl Primary {
     ) -> Result<(), RequestError> {
         let Endpoint::Primary(sentinels) = endpoint else { return Ok(()) };
         let (backing, now) = (sentinels.backing(connection.address(), started), Instant::now());
-        let replicas = self.replicas();
-        match write {
-            _ if backing == Backing::Failover => Err(RequestError::FailingOver),
-            Write::Renewal => Ok(()),
-            _ if !replicas.doubt_left(now).is_zero() => Err(RequestError::MayBeReplaced),
-            Write::Grant { is_acknowledged } if !replicas.counts(is_acknowledged, backing, now) => {
-                Err(RequestError::CutOff)
-            }
-            _ => Ok(()),
-        }
+        self.replicas().judge(write, backing, now).map_err(RequestError::Void)
     }
 
     /// Records a reply to ROLE.
@@ -80,7 +63,7 @@ impl Primary {
     ) -> Result<Report, RequestError> {
         let role = role.map_err(|error| error.for_replica_command("ROLE"))?;
         let report = parse_role(&role).ok_or_else(|| match is_not_primary(&role) {
-            true => RequestError::MayBeReplaced,
+            true => RequestError::Void(Void::MayBeReplaced),
             false => RequestError::NoReplicaCommand("ROLE", None),
         })?;
         self.replicas().observe(report, Instant::now());

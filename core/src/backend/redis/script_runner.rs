@@ -10,13 +10,14 @@ use redis::{Arg, Cmd, Pipeline, Value};
 
 use super::error::RequestError;
 use super::keys::slot;
-use super::replication::{Attempt, Grant, Write};
+use super::replication::{Attempt, Grant};
 use super::replies::{parse_acquire_reply, parse_unsigned};
 use super::runs::{Primary, Runs};
 use super::scripts::{self, Script};
 use super::transport::connection::Connection;
 use super::transport::manager::ConnectionManager;
 use super::{RedisInner, Route};
+use crate::protocol::replicas::Write;
 use crate::protocol::runs::{GrantHistory, Run};
 use crate::runtime::clock::Instant;
 

@@ -15,6 +15,23 @@ fn watch(reports: &[(u64, u64, u64, usize)]) -> ReplicaWatch {
     watch
 }
 
+impl ReplicaWatch {
+    fn counts(&self, is_acknowledged: bool, backing: Backing, now: Instant) -> bool {
+        self.judge(Write::Grant { is_acknowledged }, backing, now).is_ok()
+    }
+}
+
+#[test]
+fn g1_a_failover_voids_each_write_but_a_lost_replica_no_renewal() {
+    let watch = watch(&[(0, 10, 10, 1), (5_000, 20, 0, 0)]);
+    let writes = [Write::Renewal, Write::Release, Write::Grant { is_acknowledged: false }];
+    let judge = |backing, now| writes.map(|write| watch.judge(write, backing, at(now)).err());
+    let doubt = Some(Void::MayBeReplaced);
+    assert_eq!(judge(Backing::Failover, 8_000), [Some(Void::FailingOver); 3]);
+    assert_eq!(judge(Backing::Minority, 7_999), [None, doubt, doubt]);
+    assert_eq!(judge(Backing::Minority, 8_000), [None, None, Some(Void::CutOff)]);
+}
+
 #[test]
 fn g1_no_grant_counts_for_three_seconds_after_a_replica_has_left() {
     let watch = watch(&[(0, 10, 10, 2), (5_000, 20, 20, 1), (6_000, 30, 30, 1)]);
