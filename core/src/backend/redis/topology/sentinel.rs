@@ -6,13 +6,13 @@
 //! a client can miss that message without noticing.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use redis::{ConnectionAddr, Value, from_redis_value};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Notify, oneshot};
 
 use super::endpoint::Endpoint;
 use super::sentinel_view::{self, View};
@@ -37,7 +37,9 @@ pub(crate) struct Sentinels {
     /// The timeout for one sentinel's reply.
     reply_timeout: Duration,
     /// The primary's address from the last successful query.
-    last_primary: watch::Sender<Option<ConnectionAddr>>,
+    last_primary: Mutex<Option<ConnectionAddr>>,
+    /// Signals that query. tokio's `watch` would wake its receivers in an order that no seed decides.
+    named: Notify,
 }
 
 struct Sentinel {
@@ -72,7 +74,8 @@ impl Sentinels {
         Sentinels {
             members: addresses.into_iter().map(sentinel).collect(),
             reply_timeout: REPLY_TIMEOUT.min(connector.timeout() / 2),
-            last_primary: watch::Sender::new(None),
+            last_primary: Mutex::default(),
+            named: Notify::new(),
         }
     }
 
@@ -104,12 +107,11 @@ impl Sentinels {
     /// Waits until a query to the sentinels returns an address other than `primary`. This sends no
     /// query itself.
     pub(crate) async fn wait_until_replaced(&self, primary: &ConnectionAddr) {
-        // The wait can't fail, because `self` owns the sender.
-        let _ = self
-            .last_primary
-            .subscribe()
-            .wait_for(|last_primary| last_primary.as_ref() != Some(primary))
-            .await;
+        while let named = self.named.notified()
+            && self.last_primary().as_ref() == Some(primary)
+        {
+            named.await;
+        }
     }
 
     /// Queries the sentinels until they name another server, and returns the error for that case.
@@ -124,7 +126,11 @@ impl Sentinels {
     }
 
     pub(crate) fn has_named_primary(&self) -> bool {
-        self.last_primary.borrow().is_some()
+        self.last_primary().is_some()
+    }
+
+    fn last_primary(&self) -> MutexGuard<'_, Option<ConnectionAddr>> {
+        self.last_primary.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Closes the connections permanently.
@@ -174,7 +180,8 @@ impl Sentinels {
                 Err(RequestError::SentinelsDisagree)
             }
             Some(address) => {
-                self.last_primary.send_replace(Some(address.clone()));
+                *self.last_primary() = Some(address.clone());
+                self.named.notify_waiters();
                 Ok(address)
             }
             None => Err(match last_error {
