@@ -15,12 +15,13 @@ fn numbered_waiters(count: usize) -> Vec<Arc<LockRequest>> {
     (0..count).map(|number| waiter(&format!("${number:04}"), 20 * TTL)).collect()
 }
 
-/// Returns the number of reads and writes that the server has received.
+/// Returns the number of reads and writes that the server has received. Its counts of commands would
+/// include those of its own background jobs.
 fn commands(server: &MongoServer) -> i64 {
     let status = server.admin(doc! { "serverStatus": 1 });
-    let commands = status.get_document("metrics").unwrap().get_document("commands").unwrap();
-    let total = |name| commands.get_document(name).unwrap().get_i64("total").unwrap();
-    ["find", "findAndModify", "update"].map(total).iter().sum()
+    let latencies = status.get_document("opLatencies").unwrap();
+    let total = |kind| latencies.get_document(kind).unwrap().get_i64("ops").unwrap();
+    total("reads") + total("writes")
 }
 
 impl Fixture {
