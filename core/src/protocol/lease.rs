@@ -450,10 +450,11 @@ impl LeaseMachine {
             self.needs_refill = false;
         }
         self.doubt.take_if(|doubt| doubt.since <= request.sent);
-        let is_renewed = self.is_renewed();
-        let due = match &mut self.doubt {
-            Some(doubt) => std::mem::take(&mut doubt.has_hint).then_some(now).unwrap_or(self.due),
-            None if is_renewed => next_renewal(request.sent, self.waiter.ttl, now),
+        let has_hint = self.doubt.as_mut().map(|doubt| std::mem::take(&mut doubt.has_hint));
+        let due = match has_hint {
+            Some(true) => now,
+            Some(false) => self.due,
+            None if self.is_renewed() => next_renewal(request.sent, self.waiter.ttl, now),
             None => Instant::NEVER,
         };
         self.schedule(due);
