@@ -16,9 +16,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         source: library.into(),
         out_dir: folder.into(),
         config_override: Some(settings.into()),
-        format: false,
-        crate_filter: None,
-        metadata_no_deps: false,
+        ..GenerateOptions::default()
     })?;
     Ok(())
 }
