@@ -179,7 +179,7 @@ impl Fence {
             matches!(result, Err(_) | Ok(Action::Rethrow | Action::Retry { release: true, .. }));
         if ends_lease && self.is_writing && self.machine.owns_lease() {
             for held in self.leases.iter().flat_map(LeaseSet::iter) {
-                held.machine().skip_min_hold();
+                held.machine().deadline.skip_min_hold();
                 held.end_turn();
             }
         }

@@ -155,7 +155,8 @@ impl Followers {
         });
         let request_timeout = self.client.settings.retry_interval();
         let withdrawal = Withdrawal { waiters: requests, reply, tombstone: false, request_timeout };
-        self.client.spawn_cleanup(withdrawal.send(self.client.clone(), self.withdrawals.token()));
+        let first_round = Some(self.withdrawals.token());
+        self.client.spawn_cleanup(withdrawal.send(self.client.clone(), first_round));
     }
 
     /// Gives the followers back, and waits up to `timeout` for the backend's first replies.

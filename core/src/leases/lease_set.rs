@@ -14,7 +14,7 @@ use crate::runtime::clock::Instant;
 
 /// One or more leases. The holder has all of them or none.
 #[derive(Clone)]
-pub(crate) struct LeaseSet(Vec<Arc<HeldLease>>);
+pub(crate) struct LeaseSet(pub(super) Vec<Arc<HeldLease>>);
 
 impl LeaseSet {
     pub(crate) fn new(held: Arc<HeldLease>) -> Self {
@@ -25,21 +25,8 @@ impl LeaseSet {
         &self.0[0]
     }
 
-    pub(super) fn as_slice(&self) -> &[Arc<HeldLease>] {
-        &self.0
-    }
-
     pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = &Arc<HeldLease>> {
         self.0.iter()
-    }
-
-    pub(super) fn push(&mut self, held: Arc<HeldLease>) {
-        self.0.push(held);
-    }
-
-    /// Moves all leases from `other` into this set.
-    pub(crate) fn append(&mut self, other: &mut LeaseSet) {
-        self.0.append(&mut other.0);
     }
 
     /// Returns a lease that was lost first, if there is one.
@@ -102,7 +89,7 @@ impl LeaseSet {
 
     /// Disables `min_hold`, so that a release starts no cooldown.
     pub(crate) fn skip_min_hold(&self) {
-        self.0.iter().for_each(|held| held.machine().skip_min_hold());
+        self.0.iter().for_each(|held| held.machine().deadline.skip_min_hold());
     }
 
     /// Waits until one of the leases ends. Cancel-safe.

@@ -6,16 +6,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
+use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::client_inner::{ClientInner, ClientRef};
 use super::overdue::keep_withdrawing;
-use super::release::{SpawnOnDrop, closed_for_a_while};
+use super::release::closed_for_a_while;
 use super::retry::Retry;
 use crate::backend::reply_within;
 use crate::error::{Error, Result};
 use crate::protocol::messages::{LockRequest, ReleaseReply};
 use crate::protocol::timing::RETRY_TIME;
-use crate::runtime::clock::{self, Instant, with_timeout};
+use crate::runtime::clock::{self, Instant};
 
 /// The maximum time that a failed acquire waits for the backend to remove it from the queue.
 ///
@@ -39,13 +40,6 @@ pub(super) struct Withdrawal {
 }
 
 impl Withdrawal {
-    /// Removes the waiters, and waits up to [`WITHDRAWAL_TIMEOUT`] for the reply. After that, the
-    /// request continues in the background.
-    pub(super) async fn run(self, client: &Arc<ClientInner>, entries: impl Send + 'static) {
-        let work = SpawnOnDrop::new(client, self.leave_queue(client, entries));
-        let _ = with_timeout(WITHDRAWAL_TIMEOUT, work).await;
-    }
-
     /// Removes the waiters, and keeps their `entries` in the local queues meanwhile, for up to
     /// [`MAX_LEAVING_TIME`].
     pub(super) fn leave_queue<E: Send + 'static>(
@@ -53,7 +47,7 @@ impl Withdrawal {
         client: &Arc<ClientInner>,
         entries: E,
     ) -> impl Future<Output = Result<ReleaseReply>> + Send + use<E> + 'static {
-        let withdraw = self.send(ClientRef::new(client.clone()), ());
+        let withdraw = self.send(ClientRef::new(client.clone()), None);
         async move {
             let mut withdraw = pin!(withdraw);
             let early_reply = clock::timeout(MAX_LEAVING_TIME, withdraw.as_mut()).await;
@@ -65,12 +59,12 @@ impl Withdrawal {
         }
     }
 
-    /// Removes the waiters. If there are several, `first_round` is dropped once each has had an
-    /// attempt, and only one of them is retried between two rounds, so that an outage costs few requests.
+    /// Removes the waiters. The `first_round` of followers is dropped once each has had an attempt.
+    /// Between two rounds, only one of them is retried, so that an outage costs few requests.
     pub(super) async fn send(
         self,
         client: ClientRef,
-        first_round: impl Send,
+        first_round: Option<TaskTrackerToken>,
     ) -> Result<ReleaseReply> {
         // `reply` outlives this wait, because dropping a request makes Redis reconnect first.
         let Withdrawal { waiters, mut reply, tombstone, request_timeout } = self;
@@ -81,7 +75,7 @@ impl Withdrawal {
         };
         let tombstone = tombstone || stored.is_none();
         let mut left = waiters[..stored.unwrap_or(waiters.len())].to_vec();
-        if left.len() > 1 {
+        if first_round.is_some() {
             left = withdraw_once(&client, &left, tombstone).await;
             drop(first_round);
         }

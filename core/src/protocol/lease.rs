@@ -174,8 +174,8 @@ pub(crate) enum Action {
 
 /// The reason to ask the server early, until a reply shows that it has the lease.
 #[derive(Clone, Copy, Debug)]
-struct Doubt {
-    /// An earlier request can't end the doubt.
+struct PendingCheck {
+    /// An earlier request doesn't count.
     since: Instant,
     /// An outage is only worth a warning once it has cost this regular renewal.
     regular_due: Instant,
@@ -196,7 +196,7 @@ pub(crate) struct LeaseMachine {
     /// The instant of the next [`Event::Timer`].
     pub(crate) due: Instant,
     requests_sent: u32,
-    doubt: Option<Doubt>,
+    check: Option<PendingCheck>,
     /// True if the lease needs one renewal although it has no automatic ones, because the wait for
     /// further names has used up part of its ttl.
     needs_refill: bool,
@@ -228,7 +228,7 @@ impl LeaseMachine {
             deadline: Deadline::new(grant.deadline, fixed, limits, now),
             due: Instant::NEVER,
             requests_sent: 0,
-            doubt: None,
+            check: None,
             needs_refill: false,
             is_revoked: false,
             is_stored: false,
@@ -259,11 +259,6 @@ impl LeaseMachine {
         self.deadline.of_grant.minus(ttl.saturating_sub(drift_margin(ttl))).min(self.deadline.began)
     }
 
-    /// Disables `min_hold`, so that a release starts no cooldown.
-    pub(crate) fn skip_min_hold(&mut self) {
-        self.deadline.min_hold = Instant::default();
-    }
-
     /// Returns the request that makes the lease last for `ttl` from now, and never shortens it.
     pub(crate) fn renewal(&self, ttl: Duration, now: Instant) -> Renewal {
         let ttl = self.deadline.ttl_to_request(ttl, self.waiter.ttl, now);
@@ -286,7 +281,7 @@ impl LeaseMachine {
                 self.on_reply(request, reply, now)
             }
             Event::Reply(request, Err(error)) if state.has_lock() => {
-                if self.doubt.is_none_or(|doubt| now >= doubt.regular_due) {
+                if self.check.is_none_or(|check| now >= check.regular_due) {
                     step.report = self.on_failure(error, request.sent, now);
                 }
                 // Otherwise, a later request has already taken the place of the retry.
@@ -303,8 +298,8 @@ impl LeaseMachine {
             Event::SessionFailed(error) => step.report = self.on_failure(error, now, now),
             // A request in flight may be too early to show the loss. Its reply then starts the next
             // one, so hints never put a second request in flight.
-            Event::Hint if state.is_held() => match &mut self.doubt {
-                Some(doubt) => (doubt.since, doubt.has_hint) = (now, true),
+            Event::Hint if state.is_held() => match &mut self.check {
+                Some(check) => (check.since, check.has_hint) = (now, true),
                 None => self.ask_at(now, now),
             },
             // Only a new run restores a lease again, so that `DEL` can still end it.
@@ -312,7 +307,7 @@ impl LeaseMachine {
                 if state.is_held() || is_new_run {
                     self.ask_at(ask_at, now);
                 }
-                self.doubt.iter_mut().for_each(|doubt| doubt.since = now);
+                self.check.iter_mut().for_each(|check| check.since = now);
             }
             Event::Revoked => {
                 self.is_revoked = true;
@@ -326,7 +321,7 @@ impl LeaseMachine {
                 if state.is_held() {
                     step.cause = self.lose(State::Kept, LossCause::Revoked, now);
                     let regular_due = self.deadline.get();
-                    self.doubt = Some(Doubt { since: now, regular_due, has_hint: false });
+                    self.check = Some(PendingCheck { since: now, regular_due, has_hint: false });
                 }
             }
             Event::AllTaken(limits) if state == State::Held => self.on_all_taken(limits, now),
@@ -382,7 +377,7 @@ impl LeaseMachine {
         Some(match deadline.limits(now).max_hold {
             _ if now < deadline.get() => cause,
             Some(max_hold) if !deadline.can_rise() => LossCause::MaxHold(max_hold),
-            _ if deadline.renews() || self.is_in_session && !deadline.is_at_ttl() => {
+            _ if deadline.renews() || self.is_in_session && deadline.get() < deadline.fixed => {
                 LossCause::NoRenewal(error)
             }
             _ => LossCause::Ttl(error),
@@ -403,12 +398,16 @@ impl LeaseMachine {
     }
 
     fn ask_at(&mut self, due: Instant, now: Instant) {
-        self.doubt.get_or_insert(Doubt { since: now, regular_due: self.due, has_hint: false });
+        self.check.get_or_insert(PendingCheck {
+            since: now,
+            regular_due: self.due,
+            has_hint: false,
+        });
         self.due = self.due.min(due);
     }
 
     fn next_request(&mut self, now: Instant) -> Option<Action> {
-        if !self.is_renewed() && self.doubt.is_none() {
+        if !self.is_renewed() && self.check.is_none() {
             self.schedule(Instant::NEVER);
             return None;
         }
@@ -449,8 +448,8 @@ impl LeaseMachine {
             self.on_renewed(ttl, request.sent, validity, now);
             self.needs_refill = false;
         }
-        self.doubt.take_if(|doubt| doubt.since <= request.sent);
-        let has_hint = self.doubt.as_mut().map(|doubt| std::mem::take(&mut doubt.has_hint));
+        self.check.take_if(|check| check.since <= request.sent);
+        let has_hint = self.check.as_mut().map(|check| std::mem::take(&mut check.has_hint));
         let due = match has_hint {
             Some(true) => now,
             Some(false) => self.due,
@@ -464,7 +463,7 @@ impl LeaseMachine {
         // Count only `ttl`, even if the request added a margin for clock drift to it. Otherwise those
         // margins would add up in the deadline.
         let wanted = deadline(sent, ttl);
-        self.deadline.allow(wanted);
+        self.deadline.fixed = self.deadline.fixed.max(wanted);
         self.extend(validity.deadline(sent, ttl).min(wanted), now);
     }
 
@@ -482,7 +481,7 @@ impl LeaseMachine {
         self.needs_refill = !limits.renew && self.deadline.can_rise();
         // The delay saves a request if the lease is released quickly.
         let refill = now.plus((ttl / 10).min(MAX_REFILL_DELAY));
-        self.schedule(match self.doubt {
+        self.schedule(match self.check {
             None if self.needs_refill => refill,
             None if !limits.renew => Instant::NEVER,
             _ => self.due,

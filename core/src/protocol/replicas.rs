@@ -49,7 +49,7 @@ pub(crate) enum Write {
 
 /// The reason why a write that the primary has applied doesn't count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Void {
+pub(crate) enum Risk {
     /// A sentinel is replacing the primary.
     FailingOver,
     /// The primary has just lost a replica, which may be its successor.
@@ -118,15 +118,15 @@ impl ReplicaWatch {
     ///
     /// A primary that this client has never seen with a replica needs no majority, because a
     /// failover often takes a sentinel's host along with the old primary.
-    pub(crate) fn judge(&self, write: Write, backing: Backing, now: Instant) -> Result<(), Void> {
+    pub(crate) fn judge(&self, write: Write, backing: Backing, now: Instant) -> Result<(), Risk> {
         match (write, backing) {
-            (_, Backing::Failover) => Err(Void::FailingOver),
+            (_, Backing::Failover) => Err(Risk::FailingOver),
             (Write::Renewal, _) => Ok(()),
-            _ if now < self.doubt_until => Err(Void::MayBeReplaced),
+            _ if now < self.doubt_until => Err(Risk::MayBeReplaced),
             (Write::Grant { is_acknowledged: false }, Backing::Minority)
                 if self.has_had_replica =>
             {
-                Err(Void::CutOff)
+                Err(Risk::CutOff)
             }
             _ => Ok(()),
         }

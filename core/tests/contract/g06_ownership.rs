@@ -24,7 +24,9 @@ async fn g6_a_token_ends_its_lease_and_spares_the_next(fixture: Fixture) {
     let stuck = lock(&client, "a", ms(30_000)).acquire().await.unwrap();
     let token = admin.inspect("a").await.unwrap().token.unwrap();
     let next = spawn_waiter(&admin, &lock(&admin, "a", ms(30_000))).await;
-    for wrong in [1, token.get() - 1, token.get() + 16, u64::MAX] {
+    // A server's exclusive lease has the 16 tokens of a turn.
+    let is_local = fixture.url.starts_with("memory:") || fixture.url.starts_with("file:");
+    for wrong in [1, token.get() - 1, token.get() + if is_local { 1 } else { 16 }, u64::MAX] {
         assert!(!admin.force_release_lease("a", wrong).await.unwrap(), "{wrong}");
     }
     let error = admin.force_release_lease("a", 0_u64).await.unwrap_err();

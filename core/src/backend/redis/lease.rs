@@ -18,7 +18,7 @@ use crate::protocol::messages::{
     AcquireMode, AcquireReply, FollowerGrants, LockRequest, Predecessor, ReleaseReply, RenewReply,
     Renewal,
 };
-use crate::protocol::replicas::{DOUBT, Void};
+use crate::protocol::replicas::{DOUBT, Risk};
 use crate::protocol::runs::Run;
 use crate::protocol::timing::{INITIAL_BACKOFF, PollSchedule, Validity};
 use crate::runtime::clock::{Instant, sleep, with_timeout};
@@ -180,7 +180,7 @@ impl RedisInner {
         match reply.acknowledged {
             Ok(()) => {}
             // Most lost replicas have only restarted, so the caller doesn't wait.
-            Err(RequestError::Void(Void::MayBeReplaced)) => {
+            Err(RequestError::Failover(Risk::MayBeReplaced)) => {
                 spawn(self.clone().release_again(call, slot))
             }
             Err(error) => return Err(self.server.translate_error(&error)),
@@ -252,7 +252,9 @@ impl RedisInner {
             let renewed = lease.waiter.history.judge_renewal(renewed, reply.run);
             match reply.acknowledged {
                 // A primary may restart empty just before a replica with the lease replaces it.
-                Err(RequestError::Void(Void::FailingOver)) if renewed != RenewReply::Forgotten => {
+                Err(RequestError::Failover(Risk::FailingOver))
+                    if renewed != RenewReply::Forgotten =>
+                {
                     Ok(renewed)
                 }
                 result => result.map(|()| renewed).map_err(|it| self.server.translate_error(&it)),

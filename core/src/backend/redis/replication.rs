@@ -20,7 +20,7 @@ use super::runs::Primary;
 use super::topology::endpoint::Endpoint;
 use super::topology::slots::lists_replica;
 use super::transport::connection::Connection;
-use crate::protocol::replicas::{Questions, Report, Void, Write};
+use crate::protocol::replicas::{Questions, Report, Risk, Write};
 use crate::protocol::runs::GrantHistory;
 use crate::runtime::clock::{Instant, with_timeout};
 use crate::runtime::engine::Engine;
@@ -43,7 +43,7 @@ fn parse_role(role: &Value) -> Option<Report> {
 }
 
 impl Primary {
-    /// Fails if this primary may have been replaced, so that a write that began at `started` is void.
+    /// Fails if this primary may have been replaced, so that a write that began at `started` doesn't count.
     pub(super) fn judge_failover(
         &self,
         endpoint: &Endpoint,
@@ -53,7 +53,7 @@ impl Primary {
     ) -> Result<(), RequestError> {
         let Endpoint::Primary(sentinels) = endpoint else { return Ok(()) };
         let (backing, now) = (sentinels.backing(connection.address(), started), Instant::now());
-        self.replicas().judge(write, backing, now).map_err(RequestError::Void)
+        self.replicas().judge(write, backing, now).map_err(RequestError::Failover)
     }
 
     /// Records a reply to ROLE.
@@ -63,7 +63,7 @@ impl Primary {
     ) -> Result<Report, RequestError> {
         let role = role.map_err(|error| error.for_replica_command("ROLE"))?;
         let report = parse_role(&role).ok_or_else(|| match is_not_primary(&role) {
-            true => RequestError::Void(Void::MayBeReplaced),
+            true => RequestError::Failover(Risk::MayBeReplaced),
             false => RequestError::NoReplicaCommand("ROLE", None),
         })?;
         self.replicas().observe(report, Instant::now());

@@ -285,7 +285,10 @@ impl Session<'_> {
                 }
             }
             Value::Push { kind: PushKind::Message, .. } => {
-                Message::deliver(&Msg::from_owned_value(value)?, &**events);
+                let message = Msg::from_owned_value(value)?;
+                if let Some(Message::Lost(owner)) = Message::parse(message.get_payload_bytes()) {
+                    events.on_revoked(owner);
+                }
             }
             _ => return Some(value),
         }

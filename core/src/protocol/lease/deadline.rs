@@ -22,10 +22,10 @@ pub(crate) struct Deadline {
     /// the grant but has its own limits.
     pub(crate) of_grant: Instant,
     /// The end of a lease without automatic renewal, even if the backend's session lasts longer.
-    fixed: Instant,
+    pub(super) fixed: Instant,
     max_hold: Instant,
     /// A release before this instant keeps the lock unavailable until then.
-    pub(super) min_hold: Instant,
+    pub(crate) min_hold: Instant,
 }
 
 impl Deadline {
@@ -56,14 +56,9 @@ impl Deadline {
         self.of_grant < self.max_hold
     }
 
-    /// Returns true if the lease has no automatic renewal, and lasts for all of its ttl.
-    pub(super) fn is_at_ttl(&self) -> bool {
-        self.get() >= self.fixed
-    }
-
-    /// Moves the end of a lease without automatic renewal, because a renewal has succeeded.
-    pub(super) fn allow(&mut self, until: Instant) {
-        self.fixed = self.fixed.max(until);
+    /// Disables `min_hold`, so that a release starts no cooldown.
+    pub(crate) fn skip_min_hold(&mut self) {
+        self.min_hold = Instant::default();
     }
 
     /// Raises the deadline as far as the limits allow.

@@ -216,6 +216,6 @@ fn g5_min_hold_counts_from_the_last_name_unless_it_is_skipped() {
     let mut lease = lease_in(Held);
     lease.handle(Event::AllTaken(Limits { min_hold: ms(5_000), ..RENEWING }), at(1_000));
     assert_eq!(lease.deadline.limits(at(2_000)).min_hold, ms(4_000));
-    lease.skip_min_hold();
+    lease.deadline.skip_min_hold();
     assert_eq!(lease.deadline.limits(at(2_000)).min_hold, Duration::ZERO);
 }

@@ -22,14 +22,14 @@ impl ReplicaWatch {
 }
 
 #[test]
-fn g1_a_failover_voids_each_write_but_a_lost_replica_no_renewal() {
+fn g1_no_write_counts_in_a_failover_but_a_renewal_survives_a_lost_replica() {
     let watch = watch(&[(0, 10, 10, 1), (5_000, 20, 0, 0)]);
     let writes = [Write::Renewal, Write::Release, Write::Grant { is_acknowledged: false }];
     let judge = |backing, now| writes.map(|write| watch.judge(write, backing, at(now)).err());
-    let doubt = Some(Void::MayBeReplaced);
-    assert_eq!(judge(Backing::Failover, 8_000), [Some(Void::FailingOver); 3]);
+    let doubt = Some(Risk::MayBeReplaced);
+    assert_eq!(judge(Backing::Failover, 8_000), [Some(Risk::FailingOver); 3]);
     assert_eq!(judge(Backing::Minority, 7_999), [None, doubt, doubt]);
-    assert_eq!(judge(Backing::Minority, 8_000), [None, None, Some(Void::CutOff)]);
+    assert_eq!(judge(Backing::Minority, 8_000), [None, None, Some(Risk::CutOff)]);
 }
 
 #[test]

@@ -62,11 +62,11 @@ async fn g1_g4_a_minority_that_is_frozen_or_dead_stops_no_handover() {
         let mut quorum = Quorum::start(size);
         let (one, other) = (quorum.client().await, quorum.client().await);
         let mut last = None;
-        for index in 0..size / 2 {
+        for (index, server) in quorum.servers.iter_mut().enumerate().take(size / 2) {
             if index == 0 {
-                quorum.servers[index].freeze();
+                server.freeze();
             } else {
-                quorum.servers[index].kill();
+                server.kill();
             }
             let mut holder = lock(&one, "a", TTL).acquire().await.unwrap();
             for _ in 0..10 {

@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use crate::common::{expect_soon, is_taken, lock, ms, spawn_waiter, wait_until};
+use crate::common::{OtherProcess, expect_soon, is_taken, lock, ms, spawn_waiter, wait_until};
 
 const LONG_TTL: Duration = Duration::from_secs(60);
 /// A time in which a rival that obeys nothing but the grace period would enter.
@@ -173,6 +173,19 @@ async fn g6_a_repeated_release_reports_the_overlap_of_a_failover() {
     spawn_rival(&pair.url(), "a").await.await.unwrap().release().await.unwrap();
     network.redirect(pair.primary.port());
     assert_eq!(lease.release().await.unwrap_err().kind(), ErrorKind::Lost);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g7_a_restored_lease_that_is_dropped_as_the_process_exits_is_free_at_once() {
+    let mut server = RedisServer::start();
+    let network = Proxy::to(server.port());
+    let mut holder = OtherProcess::start(&network.redis_url());
+    holder.acquire("a", LONG_TTL);
+    server.restart();
+    wait_until("the restore", || async { server.query(&["EXISTS", "fencelock:a"]) }).await;
+    network.delay(ms(20));
+    holder.drop_and_exit("a");
+    assert!(!server.query::<bool>(&["EXISTS", "fencelock:a"]));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
