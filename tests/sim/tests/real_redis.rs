@@ -51,7 +51,7 @@ return lines
 #[ignore = "needs a server: make test-core"]
 fn each_script_replies_and_writes_as_on_a_real_server() {
     // These short histories have each topology, limits, several names and a server out of memory.
-    compare_scripts([2000, 2002, 2008, 2025]);
+    compare_scripts([2000, 2002, 2008, 2021, 2033]);
 }
 
 #[test]
