@@ -87,7 +87,15 @@ class Psycopg2Pool(DriverShop):
 
 class Pg8000(DriverShop):
     async def connect(self) -> Any:
-        return pg8000.dbapi.connect(**self.address)
+        connection = pg8000.dbapi.connect(**self.address)
+        self.file = connection._sock
+        return connection
+
+    async def close(self) -> None:
+        await super().close()
+        # pg8000 leaves this file open after an eviction, so a later test would get its warning.
+        with suppress(OSError):
+            self.file.close()
 
 
 class Asyncpg(DriverShop):
