@@ -219,3 +219,100 @@ fn g5_min_hold_counts_from_the_last_name_unless_it_is_skipped() {
     lease.deadline.skip_min_hold();
     assert_eq!(lease.deadline.limits(at(2_000)).min_hold, Duration::ZERO);
 }
+
+#[test]
+fn g7_no_event_makes_a_lease_without_its_lock_ask_the_server() {
+    for (event, _) in table(&Error::unavailable("down")) {
+        for state in State::ALL.into_iter().filter(|state| !state.has_lock()) {
+            let mut lease = lease_in(state);
+            let due = lease.due;
+            lease.handle(event, at(2_000));
+            let is_idle = lease.check.is_none() && (lease.due == due || lease.state != state);
+            assert!(is_idle, "{state:?} {event:?}");
+        }
+    }
+}
+
+#[test]
+fn g1_neither_a_hint_nor_the_reply_to_a_renewal_repeats_or_ends_a_restore() {
+    let mut lease = lease_in(Kept);
+    let Some(Action::Send(restore, _)) = lease.handle(Event::Timer, at(2_000)).action else {
+        panic!()
+    };
+    let renewal = Request { purpose: Purpose::Check, ..restore };
+    lease.handle(Event::Hint, at(2_001));
+    lease.handle(Event::Reply(renewal, Ok(RENEWED)), at(2_002));
+    assert_eq!(lease.due, at(4_000));
+    lease.handle(Event::Reply(restore, Ok(RenewReply::Forgotten)), at(2_003));
+    assert_eq!(lease.due, at(DEADLINE));
+}
+
+/// Returns a lease of 3 s, whose delays aren't at their upper limits.
+fn short_lease() -> LeaseMachine {
+    let mut waiter = Arc::into_inner(lease_in(Held).waiter).unwrap();
+    waiter.ttl = ms(3_000);
+    let grant = Grant { token: Token::new(1).unwrap(), sent: at(150), deadline: at(3_118) };
+    LeaseMachine::new(waiter.into(), grant, RENEWING, ms(2_000), false, at(150))
+}
+
+#[test]
+fn g2_the_delays_of_a_short_lease_are_parts_of_its_ttl() {
+    let (mut lease, error) = (short_lease(), Error::unavailable("down"));
+    assert_eq!(lease.due, at(1_100));
+    let Some(Action::Send(request, _)) = lease.handle(Event::Timer, at(1_100)).action else {
+        panic!()
+    };
+    lease.handle(Event::Reply(request, Err(&error)), at(1_101));
+    assert_eq!(lease.due, at(1_201));
+    for (renew, due) in [(true, 1_100), (false, 500)] {
+        let mut lease = short_lease();
+        lease.handle(Event::AllTaken(Limits { renew, ..RENEWING }), at(200));
+        assert_eq!(lease.due, at(due));
+    }
+}
+
+#[test]
+fn g2_only_a_lease_that_has_gone_half_its_ttl_without_a_renewal_retries_early() {
+    let delays = |limits, now| {
+        let mut lease = machine(owner(1), limits, false, 0, 0);
+        let delays = Vec::from_iter((0..50).map(|_| {
+            lease.handle(Event::Timer, at(now));
+            at(now).until(lease.due)
+        }));
+        (*delays.iter().min().unwrap(), *delays.iter().max().unwrap())
+    };
+    assert_eq!(delays(RENEWING, DEADLINE - 15_000), (ms(2_000), ms(2_000)));
+    let capped = Limits { max_hold: Some(ms(DEADLINE)), ..RENEWING };
+    assert_eq!(delays(capped, 20_000), (ms(2_000), ms(2_000)));
+    let (least, most) = delays(RENEWING, DEADLINE - 14_999);
+    assert!((ms(1_000)..ms(1_200)).contains(&least) && (ms(1_800)..=ms(2_000)).contains(&most));
+}
+
+#[test]
+fn g2_a_renewal_asks_for_two_margins_more_if_a_limit_or_the_deadline_decides() {
+    let limits = Limits { max_hold: Some(ms(100_000)), ..RENEWING };
+    let lease = machine(owner(1), limits, false, 0, 0);
+    assert_eq!(lease.deadline.limits(at(0)).max_hold, limits.max_hold);
+    assert_eq!(lease_in(Held).deadline.limits(at(0)).max_hold, None);
+    assert_eq!(lease.renewal(ms(600_000), at(0)).ttl, ms(102_004));
+    assert_eq!(lease.renewal(ms(30_000), at(0)).ttl, ms(30_000));
+    assert_eq!(lease.renewal(ms(1_000), at(DEADLINE - 10_000)).ttl, ms(10_204));
+}
+
+#[test]
+fn an_error_counts_from_the_last_renewal_until_the_deadline() {
+    let error = Error::unavailable("down");
+    for (now, is_kept) in [(DEADLINE - 1, true), (DEADLINE, false)] {
+        let mut lease = lease_in(Releasing);
+        lease.handle(Event::Failed(&error), at(now));
+        assert_eq!(lease.history.last_error.is_some(), is_kept);
+    }
+    for has_recovered in [false, true] {
+        let mut lease = machine(owner(1), RENEWING, true, 0, 0);
+        let extended = |has_recovered| Event::SessionExtended { until: at(60_000), has_recovered };
+        lease.handle(extended(true), at(1_000));
+        assert_eq!(effects(&mut lease, Event::SessionFailed(&error), 1_000), "warn");
+        lease.handle(extended(has_recovered), at(2_000));
+        assert_eq!(lease.history.last_error.is_none(), has_recovered);
+    }
+}
