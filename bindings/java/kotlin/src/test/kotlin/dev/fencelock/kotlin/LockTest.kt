@@ -163,7 +163,8 @@ class LockTest {
             }
             assertTrue(granted < 300, "all were too fast to be cancelled")
             awaitFree(client, "a")
-            assertEquals(emptyList<LockInfo>(), client.list())
+            // A request in flight can still take the lock until its withdrawal. A leak would outlast this wait.
+            awaitTrue { client.list().isEmpty() }
         }
     }
 
