@@ -57,12 +57,13 @@ def test_wheel_is_of_the_stable_interface_and_names_its_platform(dist: Path) -> 
         "-cp315-abi3.abi3t-manylinux" in wheel.name and f"manylinux_{major}_{minor}_" in wheel.name
     )
     tools = Path(sys.executable).parent
-    for command in (["abi3audit", "--strict"], ["auditwheel", "show"]):
-        ended = subprocess.run(
-            [tools / command[0], *command[1:], wheel], capture_output=True, text=True
-        )
-        assert ended.returncode == 0, ended.stdout + ended.stderr
-    assert f"manylinux_{major}_{minor}_" in ended.stdout
+    audit = subprocess.run([tools / "abi3audit", "--report", wheel], capture_output=True)
+    (report,) = json.loads(audit.stdout)["specs"][str(wheel)]["wheel"]
+    # abi3audit doesn't know the entry point of abi3t yet, which has replaced PyInit_.
+    assert set(report["result"]["non_abi3_symbols"]) <= {"PyModExport__native"}
+    assert report["result"]["is_abi3_baseline_compatible"]
+    shown = subprocess.check_output([tools / "auditwheel", "show", wheel], text=True)
+    assert f"manylinux_{major}_{minor}_" in shown
 
 
 def test_wheel_has_the_types_and_needs_no_other_package(dist: Path) -> None:
