@@ -17,8 +17,8 @@ clippy_for() { # TARGET OPTION...
 
 CARGO_TARGET_WASM32_WASIP2_RUSTFLAGS='--cfg tokio_unstable' clippy_for $wasm "$@" --package=fencelock-{wasm,platforms}
 
-# Some dependencies compile C code. A check doesn't need the result, so `true` is their compiler.
-export "CC_${macos//-/_}=true" "AR_${macos//-/_}=true" "CC_${windows//-/_}=true"
+# Some dependencies compile C or C++ code. A check doesn't need the result, so `true` is their compiler.
+export "CC_${macos//-/_}=true" "CXX_${macos//-/_}=true" "AR_${macos//-/_}=true" "CC_${windows//-/_}=true"
 # For MSVC, their build scripts also copy the archive.
 archiver=$PWD/target/macos/empty-archive
 mkdir -p target/macos
