@@ -40,7 +40,8 @@ if [[ $target != host ]]; then
     options+=(--target "$target")
     mkdir -p "$built"
 fi
-wheel=(--out "$built/wheels")
+# For another platform, maturin only takes the version from this name.
+wheel=(--out "$built/wheels" --interpreter python3.15)
 case $target in
     *-linux-gnu)
         use_zig "${target%%-*}-linux-gnu.2.17"
