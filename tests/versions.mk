@@ -120,4 +120,4 @@ version-node-%:
 		--test-reporter=junit --test-reporter-destination=$(REPORTS)/node.xml
 
 version-boot-%:
-	$(SERVERS) redis,postgresql $(MAKE) REPORTS=$(REPORTS) spring-boot$*
+	$(SERVERS) redis,postgresql $(MAKE) REPORTS=$(REPORTS) TIER=quick spring-boot$*

@@ -49,7 +49,8 @@ jobs:
         run: ../../target/debug/testkit run redis ../../.venv/bin/pytest -m slow tests/test_{fork,app_servers}.py
         working-directory: bindings/python
 
-  # No package source has a current Python or Java for Wine. These commands skip the cases that need a server.
+  # No package source has a current Python or Java for Wine, and Node 26 doesn't start on Debian's Wine.
+  # These commands skip the cases that need a server.
   conformance-on-windows:
     runs-on: windows-2025
     timeout-minutes: 60
@@ -69,6 +70,12 @@ jobs:
         working-directory: bindings/python
       - if: ${{ !cancelled() }}
         run: mvn -B -itr -f bindings/java -pl fencelock test -Dcargo.profile=dev -Dtest=ConformanceTest
+      - uses: actions/setup-node@v7
+        if: ${{ !cancelled() }}
+        with: { node-version: 26 }
+      - if: ${{ !cancelled() }}
+        run: npm ci && npm run build && node --test tests/conformance.test.mjs
+        working-directory: bindings/node
 
   # macOS and Windows also run the demo here, and try their packages below.
   demo:
