@@ -50,8 +50,8 @@ impl Fixture {
 }
 
 #[tokio::test]
-#[ignore = "needs a server: make test-core"]
-async fn free_names_take_two_commands_for_each_batch_and_one_for_their_release() {
+#[ignore = "slow: each batch of 250 names must end within the request timeout of 10 s"]
+async fn free_names_take_two_commands_for_each_batch_and_one_for_their_release_slow() {
     let server = MongoServer::start();
     let fixture = Fixture::at(&server.url()).await;
     // Each size runs twice, so that the server knows the names in the second run.
