@@ -136,8 +136,6 @@
           <version>3.12.0</version>
           <configuration>
             <quiet>true</quiet>
-            <!-- The jars only have an automatic module name, so their sources belong on the class path. -->
-            <legacyMode>true</legacyMode>
           </configuration>
         </plugin>
       </plugins>

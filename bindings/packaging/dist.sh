@@ -106,7 +106,8 @@ cp -R bindings/node/{LICENSE,README.md,package.json,index.*,lib} "$scratch/node/
 npm pack --silent --pack-destination "$out" "$scratch/node"
 
 # The libraries of all platforms are built already, and archive.py adds them to the jar.
-mvn -B -ntp -q -f bindings/java package ${jars[@]+"${jars[@]}"} -DskipTests -Dmaven.test.skip -Dcargo.skip
+# After `package`, javadoc would take the jar's automatic name for a module that can't read java.sql.
+mvn -B -ntp -q -f bindings/java compile ${jars[@]+"${jars[@]}"} package -DskipTests -Dmaven.test.skip -Dcargo.skip
 cp bindings/java/{fencelock,spring-boot-starter}/target/*-"$version"*.jar "$out/"
 cp bindings/java/pom.xml "$out/fencelock-parent-$version.pom"
 cp bindings/java/fencelock/pom.xml "$out/fencelock-$version.pom"
