@@ -214,7 +214,9 @@ impl History {
             node.remove_expired_keys();
             node.lost_states.clear();
             let eternal = node.redis.data.iter().filter(|(_, entry)| entry.expiry.is_none());
-            let eternal = Vec::from_iter(eternal.filter(|(key, _)| !key.ends_with("~fl1:m")));
+            // A server has one key for its status in a quorum, and one for its run.
+            let is_per_server = |key: &str| key.ends_with("~fl1:m") || key.ends_with("~fl1:r");
+            let eternal = Vec::from_iter(eternal.filter(|(key, _)| !is_per_server(key)));
             // A script that may not set an expiry stops halfway.
             let is_excused = world.plan.faults.contains(&Fault::DenyCommand);
             assert!(

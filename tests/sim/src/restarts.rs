@@ -193,7 +193,10 @@ enum Rivalry {
 enum Reaction {
     Releases,
     Drops,
-    Ignores,
+    /// The holder works far beyond its old deadline, and then releases the lease.
+    WorksOn,
+    /// As in `if (held) unlock()`, the holder sees that the lease is lost, and never releases it.
+    Abandons,
 }
 
 /// The primary may forget a lease, while a rival wants the lock.
@@ -201,7 +204,7 @@ async fn lost_lease(world: &Rc<World>, event: Event, holder: &Program, rival: &P
     use {Holding::*, Reaction::*, Rivalry::*};
     let holding = pick(&[Plain, NoWatchdog, SeveralNames, Reader, Permit]);
     let rivalry = pick(&[Waits, Tries, ComesLater]);
-    let reaction = pick(&[Releases, Drops, Ignores]);
+    let reaction = pick(&[Releases, Drops, WorksOn, Abandons]);
     let names = &NAMES[..if holding == SeveralNames { 2 } else { 1 }];
     let (wanted, prompt) = (pick(names), world.plan.prompt());
     trace!(world, "holder: {holding:?}, {reaction:?}; rival for {wanted}: {rivalry:?}");
@@ -250,7 +253,6 @@ async fn lost_lease(world: &Rc<World>, event: Event, holder: &Program, rival: &P
     let old = world.servers().primary;
     sleep(up_to(if event == Event::LaggingReplica { prompt } else { SECOND * 12 })).await;
     servers::stop(world, old);
-    let stopped = now();
     // The reply to a renewal may still be on its way.
     sleep(world.plan.round_trip).await;
     let old_deadline = deadline();
@@ -270,7 +272,6 @@ async fn lost_lease(world: &Rc<World>, event: Event, holder: &Program, rival: &P
         }
     }
     let (returned, is_kept) = (now(), names.iter().all(|name| is_stored(world, name)));
-    let has_wanted = is_stored(world, wanted);
     let _ = is_back.send(());
     if event == Event::LaggingReplica {
         let plan = &world.plan;
@@ -279,7 +280,8 @@ async fn lost_lease(world: &Rc<World>, event: Event, holder: &Program, rival: &P
         world.servers().attach_replica();
         servers::start(world, old);
     }
-    if !is_kept || holding == NoWatchdog {
+    let runs_out = holding == NoWatchdog || reaction == Abandons && !is_kept;
+    if runs_out {
         busy_until.set(old_deadline);
     }
 
@@ -290,31 +292,34 @@ async fn lost_lease(world: &Rc<World>, event: Event, holder: &Program, rival: &P
     let has_moved = is_kept && deadline().abs_diff(first_deadline) > Duration::from_micros(5);
     assert!(holding != NoWatchdog || !has_moved, "deadline: {event:?} moved it without a renewal");
 
-    if reaction == Ignores && busy_until.get() != FOREVER {
+    let told = now();
+    if reaction == Abandons || chance(0.5) {
+        if reaction != Abandons {
+            lease.enter_block();
+        }
+        assert_eq!(holder.process.enter(|| lease.report_held()), is_kept);
+    }
+    let is_left = runs_out && matches!(reaction, WorksOn | Abandons);
+    if is_left {
         sleep_until(old_deadline).await;
     } else {
-        sleep(up_to(SECOND * 3)).await;
+        sleep(if reaction == WorksOn { TTL + up_to(TTL) } else { up_to(SECOND * 3) }).await;
         busy_until.update(|until| until.min(now()));
     }
     let mut free_at = busy_until.get();
     let stop = holder.run(async move |_| match reaction {
-        Releases => {
+        // The lease is only dropped once the rival must have entered.
+        _ if is_left => sleep(TTL * 2).await,
+        Releases | WorksOn => {
             let outcome = lease.release().await.map_err(|error| error.kind());
             let expected = if is_kept { Ok(()) } else { Err(ErrorKind::Lost) };
             assert!(outcome == expected, "hidden loss: the release returned {outcome:?}");
         }
-        Ignores if !is_kept || holding == NoWatchdog => {
-            // The lease is only dropped once the rival must have entered.
-            sleep(TTL).await;
-        }
         _ => drop(lease),
     });
-    if reaction == Ignores && !is_kept && has_wanted {
-        // The request that finds one name lost also renews the name that has survived.
-        free_at = returned + notice(world) + TTL;
-    } else if free_at == old_deadline && holding == SeveralNames {
-        // Each name has its own deadline, and the lease only shows the earliest.
-        free_at = stopped + TTL + DRIFT_MARGIN;
+    if is_left && holding != NoWatchdog {
+        // The restore has renewed the lease.
+        free_at = told + TTL + DRIFT_MARGIN;
     } else if free_at == old_deadline {
         free_at += DRIFT_MARGIN;
     }
@@ -459,7 +464,8 @@ async fn cut_off_primary(world: &Rc<World>, holder: &Program) {
     sleep(network::TCP_TIMEOUT).await;
 }
 
-/// A deleted lock is free at once, even if its holder asks the server before a rival does.
+/// A deleted lock is free at once, even if its holder asks the server before a rival does. After a
+/// flush, the holder restores its key.
 async fn deletion(world: &Rc<World>, holder: &Program, rival: &Program) {
     let (primary, name) = (world.servers().primary, NAMES[0]);
     let options = LockOptions::new().renew(chance(0.5));
@@ -470,8 +476,8 @@ async fn deletion(world: &Rc<World>, holder: &Program, rival: &Program) {
         restart(world, primary_data(world), up_to(SECOND), Duration::ZERO).await;
         sleep(notice(world) + GRACE_PERIOD).await;
     }
-    let mut data = primary_data(world);
-    if chance(0.5) {
+    let (mut data, is_flush) = (primary_data(world), chance(0.5));
+    if !is_flush {
         data.remove(&*format!("fencelock:{name}"));
     } else {
         data.clear();
@@ -487,6 +493,11 @@ async fn deletion(world: &Rc<World>, holder: &Program, rival: &Program) {
     }
     sleep(notice(world)).await;
     assert!(holder.process.enter(|| lease.is_lost()), "late loss: the holder didn't ask again");
+    if is_flush {
+        let is_free = rival.run(async |client| is_free(&client, name).await).await;
+        assert!(!is_free, "second holder: a rival entered after the holder had seen a flush");
+        return holder.run(async |_| drop(lease)).await;
+    }
     let (began, is_free) = (now(), rival.run(async |client| is_free(&client, name).await).await);
     assert!(is_free, "leftovers: a deleted lock has come back");
     assert!(now() - began <= world.plan.prompt(), "liveness: a deleted lock wasn't free at once");

@@ -35,6 +35,7 @@ pub(crate) struct Servers {
     /// `replicas=auto` may stop waiting for it. It is zero for a server without a replica.
     pub(crate) grants_replicated_at: BTreeMap<String, Time>,
     pub(crate) request_count: u64,
+    pub(crate) ping_count: u64,
     pub(crate) script_count: u64,
 }
 
@@ -145,6 +146,7 @@ impl Servers {
             epoch: 0,
             grants_replicated_at: BTreeMap::new(),
             request_count: 0,
+            ping_count: 0,
             script_count: 0,
         };
         if plan.topology == Topology::Sentinel {
@@ -334,6 +336,7 @@ fn execute(
 ) -> Frame {
     let mut servers = world.servers();
     servers.request_count += 1;
+    servers.ping_count += u64::from(request[0] == "PING");
     servers.script_count += u64::from(request[0].starts_with("EVAL"));
     let node = &mut servers.nodes[index];
     let text = |text: &str| Frame::Text(text.into());

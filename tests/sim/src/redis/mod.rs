@@ -39,6 +39,9 @@ pub struct Redis {
     /// A command that the user may not run.
     pub denied_command: Option<&'static str>,
     pub(crate) is_replica: bool,
+    /// True if the server has a `maxmemory`, and the policy `volatile-lru`.
+    pub(crate) may_evict: bool,
+    pub(crate) evicted_keys: usize,
     run_id: u64,
     /// The replication id from before a promotion, or 0.
     pub(crate) previous_replication_id: u64,
@@ -52,10 +55,10 @@ pub struct Redis {
 }
 
 impl Redis {
-    /// Returns the next run of this server, with the same data and role.
+    /// Returns the next run of this server, with the same data, role and settings.
     pub(crate) fn restarted(&self, run_id: u64, now: i64) -> Self {
-        let (data, is_replica) = (self.data.clone(), self.is_replica);
-        Redis { data, is_replica, run_id, started_at: now, ..Redis::default() }
+        let (data, is_replica, may_evict) = (self.data.clone(), self.is_replica, self.may_evict);
+        Redis { data, is_replica, may_evict, run_id, started_at: now, ..Redis::default() }
     }
 
     /// Sets the clock, and removes the keys that have expired.
@@ -88,11 +91,15 @@ impl Redis {
         let uptime = self.now / 1_000_000 - self.started_at / 1_000_000;
         let flushes = (self.flush_count > 0)
             .then(|| format!("cmdstat_flushall:calls={},\r\n", self.flush_count));
+        let (memory, policy) =
+            if self.may_evict { (1 << 30, "volatile-lru") } else { (0, "noeviction") };
         format!(
-            "redis_version:7.0.0\r\nredis_mode:standalone\r\nrun_id:{:040x}\r\n\
-             uptime_in_seconds:{uptime}\r\nmaxmemory:0\r\nmaxmemory_policy:noeviction\r\n\
-             evicted_keys:0\r\nrole:{}\r\nmaster_replid2:{:040x}\r\n{}",
+            "# Server\r\nredis_version:7.0.0\r\nredis_mode:standalone\r\nrun_id:{:040x}\r\n\
+             tcp_port:6379\r\nuptime_in_seconds:{uptime}\r\nmaxmemory:{memory}\r\n\
+             maxmemory_policy:{policy}\r\nevicted_keys:{}\r\nrole:{}\r\n\
+             master_replid2:{:040x}\r\n{}",
             self.run_id,
+            self.evicted_keys,
             if self.is_replica { "slave" } else { "master" },
             self.previous_replication_id,
             flushes.unwrap_or_default(),
