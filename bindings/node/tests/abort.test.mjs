@@ -137,12 +137,14 @@ onEach(
 )
 
 /**
- * Returns the keys that are neither token records nor tombstones. Those two must have an expiry.
+ * Returns the keys that are neither token records, tombstones nor the record of the server's run.
+ * The first two must have an expiry.
  */
 async function leftovers(redis) {
   const left = []
   for await (const keys of redis.scanStream()) {
     for (const key of keys) {
+      if (key.endsWith('~fl1:r')) continue
       const kind = key.split('~fl1:').at(-1).slice(0, 2)
       if (!['t:', 'x:'].includes(kind) || (await redis.pttl(key)) === -1) left.push(key)
     }
@@ -162,7 +164,8 @@ test(ON_REDIS, { skip: SLOW, timeout: 120_000 }, async (t) => {
   monitor.on('monitor', (_, command) => seen.push(command))
   await sleep(2000)
   monitor.disconnect()
-  assert.deepEqual(seen, [])
+  // One probe may follow the last release.
+  assert.deepEqual(seen[0]?.[0] === 'PING' ? seen.slice(1) : seen, [])
   assert.deepEqual(await leftovers(redis), [])
   await client.close()
 })

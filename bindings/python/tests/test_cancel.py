@@ -16,10 +16,12 @@ pytestmark = pytest.mark.slow
 
 
 def leftovers(server: redis.Redis) -> list[str]:
-    """Returns the keys that are neither token records nor tombstones. Those two must have an
-    expiry."""
+    """Returns the keys that are neither token records, tombstones nor the record of the server's
+    run. The first two must have an expiry."""
     left = []
     for key in server.scan_iter("*"):
+        if key.endswith(b"~fl1:r"):
+            continue
         kind = key.split(b"~fl1:")[-1][:2]
         if kind not in (b"t:", b"x:") or server.pttl(key) == -1:
             left.append(key.decode())
@@ -81,7 +83,8 @@ def test_g7_300_cancelled_acquires_leave_nothing(own_redis: RedisServer) -> None
     client = asyncio.run(main())
     with redis.Redis(port=own_redis.port) as server:
         wait_until(lambda: leftovers(server) == [])
-        assert commands(server, 2.0) == []
+        # One probe may follow the last release.
+        assert commands(server, 2.0) in ([], ["PING"])
         assert leftovers(server) == []
     assert not client.closed
     client.close()

@@ -172,7 +172,7 @@ def test_a_server_that_evicts_keys_causes_a_warning(
 ) -> None:
     server = redis.Redis.from_url(own_redis.url)
     server.config_set("maxmemory", "100mb")
-    server.config_set("maxmemory-policy", "volatile-lru")
+    server.config_set("maxmemory-policy", "allkeys-lru")
     with fencelock.connect(own_redis.url, lazy=lazy) as client, client.lock("a"):
         wait_until(lambda: "the server can evict held locks" in caplog.text)
 

@@ -51,7 +51,7 @@ def test_a_loss_is_logged_once_by_the_call_that_finds_it(
 ) -> None:
     with redis.Redis.from_url(own_redis.url) as admin, fencelock.connect(own_redis.url) as client:
         lease = client.lock(name, ttl=LONG_TTL).acquire()
-        admin.flushall()
+        assert admin.delete(f"fencelock:{name}") == 1
         with pytest.raises(fencelock.LockLost):
             getattr(lease, call)()
         wait_until(lambda: losses(caplog, name))

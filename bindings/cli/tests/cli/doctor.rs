@@ -34,7 +34,7 @@ fn follow(server: &mut RedisServer, finding: &str, file: Option<&File>) {
 fn g1_after_the_remedies_a_lock_and_other_data_survive_a_crash_of_redis() {
     for has_file in [true, false] {
         let config = tempfile::NamedTempFile::new().unwrap();
-        let mut arguments = vec!["--maxmemory", "1gb", "--maxmemory-policy", "volatile-lru"];
+        let mut arguments = vec!["--maxmemory", "1gb", "--maxmemory-policy", "allkeys-lru"];
         if has_file {
             arguments.extend(["--include", config.path().to_str().unwrap()]);
         }

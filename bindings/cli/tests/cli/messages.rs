@@ -22,7 +22,7 @@ fn check_left_to_doctor(url: String, advice: &str) {
 #[ignore = "needs a server: make test-cli"]
 fn advice_on_eviction_and_ignored_options_is_left_to_doctor() {
     let server =
-        RedisServer::start_with(&["--maxmemory", "1gb", "--maxmemory-policy", "volatile-lru"]);
+        RedisServer::start_with(&["--maxmemory", "1gb", "--maxmemory-policy", "allkeys-lru"]);
     check_left_to_doctor(server.url(), "noeviction");
     check_left_to_doctor(format!("{}1?socket_timeout=5", server.url()), "socket_timeout");
 }
