@@ -842,6 +842,9 @@ void fencelock_op_free(fencelock_op *op);
  * Returns true if you hold the lock now. The result comes from the clock, without I/O, and is
  * correct even right after the process was stopped and continued.
  *
+ * If Redis forgets the lease, fencelock keeps others out until you release or free it. A result of
+ * false limits that to one more ttl, because you may never release.
+ *
  * @return false also after a release, for an invalid lease, and for a lease of the parent in a
  * forked child.
  */

@@ -118,12 +118,15 @@ pub extern "C" fn fencelock_lease_remaining_ms(lease: *const fencelock_lease) ->
 /// Returns true if you hold the lock now. The result comes from the clock, without I/O, and is
 /// correct even right after the process was stopped and continued.
 ///
+/// If Redis forgets the lease, fencelock keeps others out until you release or free it. A result of
+/// false limits that to one more ttl, because you may never release.
+///
 /// @return false also after a release, for an invalid lease, and for a lease of the parent in a
 /// forked child.
 #[must_use]
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_lease_is_held(lease: *const fencelock_lease) -> bool {
-    value_or(false, || Ok(pointer::get(lease)?.lease.is_held()))
+    value_or(false, || Ok(pointer::get(lease)?.lease.report_held()))
 }
 
 /// Returns true if the lease was lost. No I/O.

@@ -2,7 +2,11 @@
 #include <poll.h>
 #include <pthread.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
+#include <sys/socket.h>
+#include <sys/wait.h>
+#include <unistd.h>
 
 #include "support.h"
 
@@ -206,6 +210,53 @@ static void g12_a_detached_lease_outlives_its_object(const void *) {
     fencelock_client_free(client);
 }
 
+/* Starts a Redis for one test. Returns a stream to the test kit, whose end stops that server. */
+static FILE *start_own_redis(char *url, int size) {
+    const char *testkit = getenv("FENCELOCK_TEST_KIT");
+    CHECK(testkit != NULL);
+    int ends[2];
+    CHECK_EQ(socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, ends), 0);
+    if (fork() == 0) {
+        dup2(ends[1], STDIN_FILENO);
+        dup2(ends[1], STDOUT_FILENO);
+        execl(testkit, testkit, "serve", "redis", (char *)NULL);
+        _exit(127);
+    }
+    close(ends[1]);
+    FILE *kit = fdopen(ends[0], "r");
+    CHECK(fgets(url, size, kit) != NULL);
+    url[strcspn(url, "\n")] = '\0';
+    return kit;
+}
+
+static void g4_a_restored_key_runs_out_once_is_held_was_false(const void *) {
+    enum { TTL_MS = 3000 };
+    char url[256], reply[8];
+    FILE *kit = start_own_redis(url, sizeof url);
+    fencelock_client *client = must_connect(url);
+    fencelock_lock *lock = new_lock_with_ttl(client, "a", TTL_MS, true);
+    fencelock_lease *lease = must_acquire(lock), *next = NULL;
+    CHECK(dprintf(fileno(kit), "restart\n") > 0);
+    CHECK(fgets(reply, sizeof reply, kit) != NULL);
+
+    fencelock_client *other = must_connect(url);
+    fencelock_lock *rival = new_lock(other, "a");
+    CHECK_CODE(fencelock_acquire(rival, 2 * TTL_MS, &next, &err), FENCELOCK_TIMEOUT);
+    CHECK(fencelock_lease_is_lost(lease));
+    CHECK(!fencelock_lease_is_held(lease));
+    CHECK_OK(fencelock_acquire(rival, TTL_MS + 2000, &next, &err));
+
+    CHECK_OK(fencelock_release(next, &err));
+    fencelock_lease_free(next);
+    fencelock_lease_free(lease);
+    fencelock_lock_free(rival);
+    fencelock_lock_free(lock);
+    fencelock_client_free(other);
+    fencelock_client_free(client);
+    fclose(kit);
+    wait(NULL);
+}
+
 void define_lease_tests(void) {
     TEST_EACH_BACKEND(QUICK, leases, g1_g3_threads_exclude_each_other);
     TEST_EACH_BACKEND(SLOW, leases, g2_the_lost_fd_is_readable_from_the_deadline_on);
@@ -214,4 +265,5 @@ void define_lease_tests(void) {
     TEST_EACH_BACKEND(SLOW, leases, objects_may_be_freed_in_any_order);
     TEST_EACH_BACKEND(QUICK, leases, g5_try_acquire_is_a_failure_on_a_held_lock);
     TEST(QUICK, leases, g12_a_detached_lease_outlives_its_object);
+    TEST(SLOW, leases, g4_a_restored_key_runs_out_once_is_held_was_false);
 }

@@ -409,6 +409,9 @@ export class Lease implements AsyncDisposable, Disposable {
 
   /**
    * True while the lock is yours, and false after a release. It only reads the clock.
+   *
+   * If Redis forgets the lease, fencelock keeps others out until you release it. Outside a block, a
+   * result of false limits that to one more ttl, because you may never release.
    */
   readonly held: boolean
 

@@ -82,6 +82,12 @@ impl Lease {
         self.is_held()
     }
 
+    /// Ends the renewals of a restored key, because the program may never release this lost lease.
+    #[napi(catch_unwind)]
+    pub fn report_held(&self) {
+        self.lease.report_held();
+    }
+
     /// Returns true if the lease was lost.
     #[napi(getter)]
     pub fn lost(&self) -> bool {

@@ -1,13 +1,19 @@
 """Tests a Redis that restarts or fails over, with default settings."""
 
+import asyncio
 import contextlib
+import sqlite3
+from typing import Any
 
 import pytest
 import redis
 
 import fencelock
 from conftest import required
-from support import Program, RedisServer, wait_until
+from fencelock import _native
+from support import HANG_TIMEOUT, Program, RedisServer, wait_until
+
+TTL = 3
 
 
 @pytest.mark.parametrize("kind", ["lock", "rlock"])
@@ -44,3 +50,89 @@ def test_a_cluster_without_wait_causes_one_warning_unless_replicas_is_0(
         fencelock.connect("redis://127.0.0.1:1?pool_size=1", lazy=True).close()
         wait_until(lambda: "locks ignore some options" in caplog.text)
     assert caplog.text.count("locks cannot wait for a replica") == 1
+
+
+def restart_until_lost(server: RedisServer, lease: fencelock.Lease) -> None:
+    server.restart()
+    wait_until(lambda: not lease.held)
+
+
+def assert_stays_locked(server: RedisServer) -> None:
+    with fencelock.connect(server.url) as rival, pytest.raises(fencelock.LockTimeout):
+        rival.lock("a").acquire(timeout=2 * TTL)
+
+
+def assert_free_within(server: RedisServer, seconds: float) -> None:
+    with fencelock.connect(server.url) as rival:
+        rival.lock("a").acquire(timeout=seconds).release()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("form", ["lock", "rlock", "lease", "transaction"])
+def test_g1_a_restored_key_is_renewed_until_its_block_ends(
+    own_redis: RedisServer, form: str
+) -> None:
+    with (
+        fencelock.connect(own_redis.url) as client,
+        contextlib.closing(sqlite3.connect(":memory:")) as database,
+    ):
+        lock = (client.rlock if form == "rlock" else client.lock)("a", ttl=TTL)
+        database.execute(_native.fence_table("sqlite"))
+        block: Any = lock.acquire() if form == "lease" else lock
+        if form == "transaction":
+            block = lock.transaction(database)
+        with contextlib.suppress(fencelock.LockLost), block:
+            own_redis.restart()
+            wait_until(lambda: not lock.held)
+            assert_stays_locked(own_redis)
+        assert_free_within(own_redis, 1)
+
+
+@pytest.mark.slow
+def test_g1_an_inner_async_block_leaves_the_restored_key_to_the_outer_one(
+    own_redis: RedisServer,
+) -> None:
+    async def work(lock: fencelock.Lock) -> None:
+        with lock as lease:
+            with pytest.raises(fencelock.LockLost):
+                async with lock:
+                    restart_until_lost(own_redis, lease)
+            assert_stays_locked(own_redis)
+
+    with fencelock.connect(own_redis.url) as client, pytest.raises(fencelock.LockLost):
+        asyncio.run(work(client.rlock("a", ttl=TTL)))
+    assert_free_within(own_redis, 1)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", ["lock", "rlock"])
+def test_g4_a_restored_key_runs_out_once_held_was_false_outside_a_block(
+    own_redis: RedisServer, kind: str
+) -> None:
+    with fencelock.connect(own_redis.url) as client:
+        lease = getattr(client, kind)("a", ttl=TTL).acquire()
+        own_redis.restart()
+        assert lease.lost.wait(HANG_TIMEOUT)
+        assert "not held" in repr(lease) and lease.remaining == 0
+        assert_stays_locked(own_redis)
+        assert not lease.held
+        assert_free_within(own_redis, TTL + 2)
+
+
+@pytest.mark.slow
+def test_g4_a_hold_that_held_has_left_inside_a_block_runs_out(own_redis: RedisServer) -> None:
+    with fencelock.connect(own_redis.url) as client:
+        lock = client.rlock("a", ttl=TTL)
+        with pytest.raises(fencelock.LockLost), lock:
+            restart_until_lost(own_redis, lock.acquire())
+        assert_free_within(own_redis, TTL + 2)
+
+
+@pytest.mark.slow
+def test_g4_an_owner_that_acquires_again_outlasts_its_restored_key(own_redis: RedisServer) -> None:
+    with fencelock.connect(own_redis.url) as client:
+        lock = client.rlock("a", ttl=TTL)
+        lease = lock.acquire()
+        own_redis.restart()
+        assert lease.lost.wait(HANG_TIMEOUT)
+        lock.acquire(timeout=TTL + 2).release()

@@ -50,6 +50,11 @@ impl Lease {
         self.lease.is_held()
     }
 
+    /// Works like `is_held`, but false also ends the renewals of a restored key.
+    pub fn report_held(&self) -> bool {
+        self.lease.report_held()
+    }
+
     /// Returns true if the lock was lost.
     pub fn is_lost(&self) -> bool {
         self.lease.is_lost()

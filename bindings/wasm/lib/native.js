@@ -206,6 +206,10 @@ class Lease extends Handle {
     return this.#state().held
   }
 
+  reportHeld() {
+    this.read('reportHeld', false)
+  }
+
   get lost() {
     return this.#state().lost
   }

@@ -56,6 +56,7 @@ pub(crate) enum Call {
     Cancel((CallId,)),
 
     State((Handle,)),
+    ReportHeld((Handle,)),
     Check((Handle,)),
     Renew(CallId, Handle, Timeout),
     Detach(CallId, Handle),
@@ -151,6 +152,7 @@ pub(crate) fn make(call: Call) -> Result<Value> {
             let remaining = to_float_millis(lease.remaining());
             json!({ "held": lease.is_held(), "lost": lease.is_lost(), "remaining": remaining })
         }
+        Call::ReportHeld((of,)) => lease(of).report_held().into(),
         Call::Check((of,)) => lease(of).check()?.into(),
         Call::Renew(id, of, ttl) => match arguments::ttl(number(ttl))? {
             Some(ttl) => begin_on(id, of, async move |it: &Lease| it.renew_for(ttl).await),

@@ -29,6 +29,8 @@ text!(forgottenWarning, |lease: jlong| {
 
 plain!(isHeld, |lease: jlong| -> bool { get::<Lease>(lease).is_ok_and(|it| it.is_held()) });
 
+plain!(reportHeld, |lease: jlong| -> bool { get::<Lease>(lease).is_ok_and(|it| it.report_held()) });
+
 plain!(isLost, |lease: jlong| -> bool { get::<Lease>(lease).is_ok_and(|it| it.is_lost()) });
 
 plain!(remaining, |lease: jlong| -> jlong {

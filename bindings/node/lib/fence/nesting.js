@@ -32,14 +32,14 @@ function mustWait(source, enclosing, parent) {
   if (enclosing.some((block) => shareName(block, source))) return true
   const reusable = reusableLeases(source, parent.transaction)
   const holding = enclosing.flatMap((block) => block.transaction.holding(source))
-  return holding.some((held) => held.lease.held && !reusable.includes(held))
+  return holding.some((held) => held.native.held && !reusable.includes(held))
 }
 
 /** Returns the sources of the leases that earlier calls have left in the transaction. */
 function reusableLeases(source, transaction) {
   return transaction
     .holding(source)
-    .filter((held) => held.client === source.client && held.lease.held)
+    .filter((held) => held.client === source.client && held.native.held)
 }
 
 /** Runs the call in a new transaction, and limits its waits for the enclosing transactions. */

@@ -91,6 +91,7 @@ class LeaseLookup:
         if not outer._native.held:
             if self._renews:  # otherwise the owner may have let it expire
                 outer._check_may_replace()
+            outer._native.report_held()  # or the owner would wait forever for its restored key
             return None
         try:
             hold = Hold(outer._native, self._client, outer._limit, owner, outer._record)

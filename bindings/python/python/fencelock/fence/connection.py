@@ -147,7 +147,7 @@ class WatchedConnection(Connection):
 
     async def verify(self, fence: _native.Fence, lease: Any) -> None:
         # The library misses work on the driver's own cursor. That matters once the lease is lost.
-        has_doubt = self.has_doubt or self.is_statement_unfinished or not lease.held
+        has_doubt = self.has_doubt or self.is_statement_unfinished or not lease._is_held()
         has_ended, is_open = self.has_ended(), self.status() == "open"
         if has_doubt or has_ended or not is_open:
             await super().verify(fence, lease)

@@ -52,7 +52,7 @@ final class AsyncBlock<T> {
         ClassLoader ownLoader = thread.getContextClassLoader();
         try {
             thread.setContextClassLoader(callersLoader);
-            CompletionStage<T> stage = work.apply(held);
+            CompletionStage<T> stage = work.apply(held.enterBlock());
             Objects.requireNonNull(stage, () -> "lock \"" + held.name() + "\": the work returned null, not a stage");
             stage.whenComplete((value, error) -> release(held, value, unwrap(error)));
         } catch (Throwable error) {

@@ -21,12 +21,13 @@ public final class Reentry {
 
     /**
      * Works like {@link NamedLock#acquire(Duration)}, but even a permit belongs to this thread. For a
-     * {@code timeout} of null, the lock's own applies.
+     * {@code timeout} of null, the lock's own applies. The caller must always close the result.
      */
     public static RustLock acquire(NamedLock lock, Duration timeout) {
         return Acquisition.WAIT
                 .forBlock(lock, timeout, Ownership.THREAD_UNTIL_CLOSE)
-                .get();
+                .get()
+                .enterBlock();
     }
 
     /** Works like {@link NamedLock#tryAcquire()}, but even a permit belongs to this thread. */

@@ -50,8 +50,14 @@ public class Lease internal constructor(
     /**
      * True while you hold the lock, and false from the deadline on. It is computed from the clock,
      * without I/O.
+     *
+     * If Redis forgets the lease, fencelock keeps others out until you release it. Outside
+     * [Lock.withLock], a result of false limits that to one more ttl, because you may never release.
      */
-    public val isHeld: Boolean get() = lease.isHeld()
+    public val isHeld: Boolean get() = if (isInBlock) lease.isHeld() else lease.reportHeld()
+
+    /** True if the end of [Lock.withLock] will release the lease. */
+    @Volatile private var isInBlock = false
 
     /**
      * True if the lease was lost, as computed from the clock, without I/O. A lost lease never comes
@@ -138,6 +144,7 @@ public class Lease internal constructor(
     }
 
     internal suspend fun <T> runAndRelease(body: suspend CoroutineScope.(Lease) -> T): T {
+        isInBlock = true
         val result = try {
             cancelOnLoss(body)
         } catch (failure: Throwable) {
@@ -176,7 +183,7 @@ public class Lease internal constructor(
         }
     }
 
-    override fun toString(): String = "Lease[$name, token=$token${if (isHeld) ", held]" else ", not held]"}"
+    override fun toString(): String = "Lease[$name, token=$token${if (lease.isHeld()) ", held]" else ", not held]"}"
 
     /**
      * Cancels the body after a loss. The lease distinguishes this loss from that of an outer block.

@@ -125,8 +125,13 @@ internal class RedisServer : AutoCloseable {
     val url: String = testkit.inputReader().readLine()
 
     /** Stops the server from replying. */
-    fun freeze() {
-        testkit.outputWriter().append("freeze\n").flush()
+    fun freeze() = request("freeze")
+
+    /** Restarts the server without its data. */
+    fun restart() = request("restart")
+
+    private fun request(word: String) {
+        testkit.outputWriter().append("$word\n").flush()
         assertEquals("ok", testkit.inputReader().readLine())
     }
 
