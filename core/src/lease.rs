@@ -106,6 +106,13 @@ impl Lease {
         self.0.is_held()
     }
 
+    /// Returns [`is_held`](Lease::is_held) for the user of a binding, whose `if (held) unlock()` never
+    /// releases a lost lease. So `false` ends the renewals of a restored key. Don't call this in a block.
+    #[doc(hidden)]
+    pub fn report_held(&self) -> bool {
+        self.0.report_held()
+    }
+
     /// Returns true if the lease was lost. After a successful release, it returns false.
     pub fn is_lost(&self) -> bool {
         !self.0.client.is_forked() && self.0.leases.find_lost().is_some()

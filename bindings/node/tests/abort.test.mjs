@@ -164,8 +164,7 @@ test(ON_REDIS, { skip: SLOW, timeout: 120_000 }, async (t) => {
   monitor.on('monitor', (_, command) => seen.push(command))
   await sleep(2000)
   monitor.disconnect()
-  // One probe may follow the last release.
-  assert.deepEqual(seen[0]?.[0] === 'PING' ? seen.slice(1) : seen, [])
+  assert.deepEqual(seen, [])
   assert.deepEqual(await leftovers(redis), [])
   await client.close()
 })

@@ -83,8 +83,7 @@ def test_g7_300_cancelled_acquires_leave_nothing(own_redis: RedisServer) -> None
     client = asyncio.run(main())
     with redis.Redis(port=own_redis.port) as server:
         wait_until(lambda: leftovers(server) == [])
-        # One probe may follow the last release.
-        assert commands(server, 2.0) in ([], ["PING"])
+        assert commands(server, 2.0) == []
         assert leftovers(server) == []
     assert not client.closed
     client.close()

@@ -24,12 +24,8 @@ impl EventSink for Registry {
         self.entries().inboxes().for_each(Inbox::mark_lock_changed);
     }
 
-    fn on_connection_ended(&self) {
-        self.update(|entries| entries.report_incident(false, Instant::now()));
-    }
-
-    fn on_server_replaced(&self) {
-        self.update(|entries| entries.report_incident(true, Instant::now()));
+    fn on_incident(&self) {
+        self.update(|entries| entries.report_incident(Instant::now()));
     }
 
     fn on_lease_extended(&self, owner: OwnerId, until: Instant, has_recovered: bool) {

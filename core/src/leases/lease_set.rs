@@ -102,15 +102,15 @@ impl LeaseSet {
         if self.find_lost().is_some() { LeaseEnd::Lost } else { LeaseEnd::Released }
     }
 
-    /// Stops all renewals as soon as one lease is lost. The holder may still be working, so the other
-    /// names stay locked until it releases them, or until their deadlines.
+    /// Tells the other leases as soon as one is lost. The holder may still be working, so their names
+    /// stay locked until it releases them, or until their deadlines.
     pub(crate) fn run_out_after_loss(&self, client: &ClientInner) {
         let leases = self.clone();
         client.engine.spawn(async move {
             if leases.ended().await == LeaseEnd::Lost {
-                leases
-                    .iter()
-                    .for_each(|held| _ = held.handle(Event::OtherNameLost, Instant::now()));
+                let is_kept = leases.iter().any(|held| held.state() == State::Kept);
+                let event = Event::OtherNameLost { is_kept };
+                leases.iter().for_each(|held| _ = held.handle(event, Instant::now()));
             }
         });
     }

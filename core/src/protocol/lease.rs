@@ -32,10 +32,10 @@ const MAX_REFILL_DELAY: Duration = Duration::from_millis(500);
 pub(crate) enum State {
     Held,
     /// Another name of the lock is lost. The holder may still be working, so this name stays locked
-    /// until its release or its deadline.
+    /// until its release or its deadline. It is only renewed if that other name is `Kept`.
     RunningOut,
     /// The lease is lost because a [run](crate::protocol::runs) has forgotten it, but keeps its lock
-    /// until its release or its deadline.
+    /// until its release or its deadline. Renewals continue, because the holder may still be working.
     Kept,
     /// The lease is lost, and the client has yet to release anything that the server has left of it.
     Clearing,
@@ -92,16 +92,19 @@ pub(crate) enum Event<'a> {
     Hint,
     /// A connection has ended or a new run has begun, so all holders ask the server at `ask_at`.
     Incident {
-        is_new_run: bool,
         ask_at: Instant,
     },
     /// The server no longer has the lease.
     Revoked,
-    /// The server lacks the lease since a restart or a failover.
+    /// The server lacks the lease since a restart, a failover, a flush or an eviction.
     Forgotten,
     /// A lock with several names has taken its last one, so the user's limits begin to count.
     AllTaken(Limits),
-    OtherNameLost,
+    OtherNameLost {
+        is_kept: bool,
+    },
+    /// The holder has seen the loss, and may never release the lease.
+    Abandoned,
     /// The client is closed by force. At the process's exit, that loss is expected.
     Closed {
         is_exit: bool,
@@ -117,7 +120,7 @@ pub(crate) enum Event<'a> {
 impl Event<'_> {
     /// Returns the event for a reply that isn't `Renewed`.
     pub(crate) fn of_loss(reply: RenewReply) -> Self {
-        if reply == RenewReply::Forgotten { Event::Forgotten } else { Event::Revoked }
+        if reply == RenewReply::Lost { Event::Revoked } else { Event::Forgotten }
     }
 }
 
@@ -135,7 +138,7 @@ pub(crate) enum Purpose {
     Renew(Duration),
     /// Asks whether the server has the lease, and moves no deadline.
     Check,
-    /// Stores a forgotten lease again.
+    /// Stores a forgotten lease again, and renews it if it has renewals.
     Restore,
 }
 
@@ -200,6 +203,10 @@ pub(crate) struct LeaseMachine {
     /// True if the lease needs one renewal although it has no automatic ones, because the wait for
     /// further names has used up part of its ttl.
     needs_refill: bool,
+    /// True if the lease is `Kept`, and the server lacks its key.
+    needs_restore: bool,
+    /// True if renewals continue while the lease keeps its lock after a loss.
+    outlasts_loss: bool,
     /// True if the server has ended the grant, even after this lease's release.
     pub(crate) is_revoked: bool,
     /// True if the server probably still has a lease that is `Clearing`.
@@ -230,6 +237,8 @@ impl LeaseMachine {
             requests_sent: 0,
             check: None,
             needs_refill: false,
+            needs_restore: false,
+            outlasts_loss: true,
             is_revoked: false,
             is_stored: false,
             reports_loss: true,
@@ -298,15 +307,12 @@ impl LeaseMachine {
             Event::SessionFailed(error) => step.report = self.on_failure(error, now, now),
             // A request in flight may be too early to show the loss. Its reply then starts the next
             // one, so hints never put a second request in flight.
-            Event::Hint if state.is_held() => match &mut self.check {
+            Event::Hint if state.has_lock() => match &mut self.check {
                 Some(check) => (check.since, check.has_hint) = (now, true),
                 None => self.ask_at(now, now),
             },
-            // Only a new run restores a lease again, so that `DEL` can still end it.
-            Event::Incident { is_new_run, ask_at } if state.has_lock() => {
-                if state.is_held() || is_new_run {
-                    self.ask_at(ask_at, now);
-                }
+            Event::Incident { ask_at } if state.has_lock() => {
+                self.ask_at(ask_at, now);
                 self.check.iter_mut().for_each(|check| check.since = now);
             }
             Event::Revoked => {
@@ -320,16 +326,21 @@ impl LeaseMachine {
                 self.waiter.history.forget();
                 if state.is_held() {
                     step.cause = self.lose(State::Kept, LossCause::Revoked, now);
+                }
+                if state.has_lock() && !std::mem::replace(&mut self.needs_restore, true) {
                     let regular_due = self.deadline.get();
+                    self.due = now;
                     self.check = Some(PendingCheck { since: now, regular_due, has_hint: false });
                 }
             }
             Event::AllTaken(limits) if state == State::Held => self.on_all_taken(limits, now),
             // The log and the holder's error only report the first loss of a lock.
-            Event::OtherNameLost if state == State::Held => {
+            Event::OtherNameLost { is_kept } if state == State::Held => {
                 (self.state, self.reports_loss) = (State::RunningOut, false);
+                self.outlasts_loss &= is_kept;
                 step.cause = Some(LossCause::OtherName);
             }
+            Event::Abandoned => self.outlasts_loss = false,
             Event::Closed { is_exit } if state.has_lock() => {
                 self.reports_loss &= !is_exit || state == State::Kept;
                 step.cause = self.lose(State::Clearing, LossCause::Closed, now);
@@ -360,11 +371,13 @@ impl LeaseMachine {
     /// Turns a reply into the loss that it reports, or into nothing if it is from before a loss.
     fn without_stale_reply<'a>(&self, event: Event<'a>) -> Event<'a> {
         let Event::Reply(request, reply) = event else { return event };
-        match (request.purpose == Purpose::Restore, self.state == State::Kept, reply) {
-            (true, false, _) | (false, true, _) => Event::Clock,
-            (false, _, Ok(loss @ (RenewReply::Lost | RenewReply::Forgotten))) => {
-                Event::of_loss(loss)
-            }
+        let (is_restore, is_kept) =
+            (request.purpose == Purpose::Restore, self.state == State::Kept);
+        match reply {
+            _ if is_restore != (is_kept && self.needs_restore) => Event::Clock,
+            Ok(RenewReply::Lost) => Event::Revoked,
+            Ok(RenewReply::Forgotten) if !is_restore => Event::Forgotten,
+            Ok(RenewReply::Kept) if !is_kept => Event::Forgotten,
             _ => event,
         }
     }
@@ -389,8 +402,11 @@ impl LeaseMachine {
     }
 
     fn is_renewed(&self) -> bool {
-        let needs_renewal = self.deadline.renews() || self.needs_refill;
-        self.state == State::Held && !self.is_in_session && needs_renewal
+        let needs_renewal = match self.state {
+            State::Held => self.deadline.renews() || self.needs_refill,
+            state => state.has_lock() && self.deadline.renews() && self.outlasts_loss,
+        };
+        needs_renewal && !self.is_in_session
     }
 
     fn schedule(&mut self, due: Instant) {
@@ -422,9 +438,10 @@ impl LeaseMachine {
         } else {
             // The server must keep the lease until its deadline, and no longer.
             let renewal = Renewal::new(self.waiter.clone(), self.token);
-            let purpose = if self.state == State::Kept { Purpose::Restore } else { Purpose::Check };
-            (purpose, Renewal { ttl: left + drift_margin(left), is_confirmation: true, ..renewal })
+            let ttl = left + drift_margin(left);
+            (Purpose::Check, Renewal { ttl, is_confirmation: true, ..renewal })
         };
+        let purpose = if self.needs_restore { Purpose::Restore } else { purpose };
         self.requests_sent = self.requests_sent.wrapping_add(1);
         // If no reply arrives, a stalled server still gets another request before the deadline.
         self.retry_within(timeout, now);
@@ -444,9 +461,16 @@ impl LeaseMachine {
     }
 
     fn on_reply(&mut self, request: Request, reply: RenewReply, now: Instant) {
-        if let (RenewReply::Renewed(validity), Purpose::Renew(ttl)) = (reply, request.purpose) {
-            self.on_renewed(ttl, request.sent, validity, now);
-            self.needs_refill = false;
+        match (reply, request.purpose) {
+            (RenewReply::Renewed(validity), Purpose::Renew(ttl)) => {
+                self.on_renewed(ttl, request.sent, validity, now);
+                self.needs_refill = false;
+            }
+            (RenewReply::Kept, _) => {
+                self.extend(deadline(request.sent, self.waiter.ttl), now);
+                self.needs_restore = false;
+            }
+            _ => {}
         }
         self.check.take_if(|check| check.since <= request.sent);
         let has_hint = self.check.as_mut().map(|check| std::mem::take(&mut check.has_hint));
@@ -468,7 +492,7 @@ impl LeaseMachine {
     }
 
     fn extend(&mut self, until: Instant, now: Instant) {
-        if self.state == State::Held {
+        if self.state == State::Held || self.is_renewed() {
             self.deadline.raise(until);
             (self.history.renewed_at, self.history.has_warned) = (now, false);
             self.history.last_error.take_if(|_| !self.is_in_session);

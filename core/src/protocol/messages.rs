@@ -126,6 +126,8 @@ pub(crate) enum RenewReply {
     Renewed(Validity),
     /// The lease has ended, so retrying the renewal can't succeed.
     Lost,
-    /// The lease has ended with the [run](crate::protocol::runs) that had it.
+    /// The server lacks the lease because it has [lost data](crate::protocol::runs).
     Forgotten,
+    /// The lease stays lost, but its restored key now lasts for the ttl.
+    Kept,
 }

@@ -2,9 +2,10 @@
 //!
 //! A *run* is one life of one primary, which ends at a restart or a promotion.
 //!
-//! - **Holders go first.** A client that finds a new run asks for no grant during [`GRACE_PERIOD`].
+//! - **Holders go first.** No client asks for a grant during the [`GRACE_PERIOD`] of a run. The server
+//!   keeps the start of that period, and a client that has used another run counts from its arrival.
 //! - **A forgotten lease is lost, but keeps its lock.** If a run lacks a lease that another run has
-//!   confirmed, the client restores the key, so that rivals stay out while the holder stops.
+//!   confirmed, or has no trace of it, the client restores the key while the holder may be working.
 //! - **A lost lease stays lost**, because a rival may have come and gone without leaving a record.
 //!
 //! NFS and Chubby have such a grace period too.
@@ -18,7 +19,7 @@ use crate::protocol::messages::{ReleaseReply, RenewReply};
 use crate::token::Token;
 
 /// The time that holders get to restore their leases. They ask four times a second.
-const GRACE_PERIOD: Duration = Duration::from_millis(1500);
+pub(crate) const GRACE_PERIOD: Duration = Duration::from_millis(1500);
 
 /// One run, as a client knows it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -29,14 +30,13 @@ pub(crate) struct Run {
 }
 
 impl Run {
-    /// Returns a run that the client has found while it connected for the first time.
-    pub(crate) fn first(number: u32) -> Self {
-        Run { number, ..Run::default() }
+    /// Returns a run whose grace period began `age` before `now`.
+    pub(crate) fn new(number: u32, age: Duration, now: Instant) -> Self {
+        Run { number, grace_end: now.plus(GRACE_PERIOD.saturating_sub(age)) }
     }
 
-    /// Returns a run that has served its first key to a connected client at `now`.
-    pub(crate) fn later(number: u32, now: Instant) -> Self {
-        Run { number, grace_end: now.plus(GRACE_PERIOD) }
+    pub(crate) fn number(self) -> u32 {
+        self.number
     }
 
     /// Returns the rest of the grace period.
@@ -60,6 +60,11 @@ impl GrantHistory {
         self.confirmed_by.store(run.number, Ordering::Release);
     }
 
+    /// Returns the number of the last run that had the grant.
+    pub(crate) fn confirmed_by(&self) -> u32 {
+        self.confirmed_by.load(Ordering::Acquire)
+    }
+
     /// Records that the grant is lost. Call this before its key is restored.
     pub(crate) fn forget(&self) {
         self.is_forgotten.store(true, Ordering::Release);
@@ -73,14 +78,20 @@ impl GrantHistory {
     /// Returns the meaning of this run's reply to a renewal.
     pub(crate) fn judge_renewal(&self, reply: RenewReply, run: Run) -> RenewReply {
         match reply {
-            _ if self.is_forgotten() => RenewReply::Forgotten,
             RenewReply::Renewed(_) => {
                 self.confirm(run);
-                reply
+                if self.is_forgotten() { RenewReply::Kept } else { reply }
             }
             _ if self.is_new_to(run) => RenewReply::Forgotten,
             _ => reply,
         }
+    }
+
+    /// Returns the meaning of this run's reply to a restore.
+    pub(crate) fn judge_restore(&self, reply: RenewReply, run: Run) -> RenewReply {
+        let RenewReply::Renewed(_) = reply else { return reply };
+        self.confirm(run);
+        RenewReply::Kept
     }
 
     /// Returns the meaning of this run's reply to a release.
@@ -94,8 +105,8 @@ impl GrantHistory {
     }
 
     /// Returns true if another run than this one was the last to confirm the grant.
-    fn is_new_to(&self, run: Run) -> bool {
-        let last = self.confirmed_by.load(Ordering::Acquire);
+    pub(crate) fn is_new_to(&self, run: Run) -> bool {
+        let last = self.confirmed_by();
         last != run.number && last != 0 && run.number != 0
     }
 

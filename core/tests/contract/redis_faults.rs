@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use fencelock::{Client, ClientOptions, LockState};
 use fencelock_testkit::proxy::Proxy;
-use fencelock_testkit::redis::RedisServer;
+use fencelock_testkit::redis::{RUN_KEY, RedisServer};
 use redis::Value;
 
 use crate::common::{
@@ -18,8 +18,9 @@ pub(crate) fn cli<T: redis::FromRedisValue>(server: &RedisServer, command: &str)
     server.query(&command.split(' ').collect::<Vec<_>>())
 }
 
+/// Returns the keys of locks, without the run key.
 fn keys(server: &RedisServer) -> Vec<String> {
-    cli(server, "KEYS *")
+    cli::<Vec<String>>(server, "KEYS *").into_iter().filter(|key| key != RUN_KEY).collect()
 }
 
 fn script_calls(server: &RedisServer) -> u64 {
@@ -177,6 +178,7 @@ async fn g3_g4_a_restart_without_data_loses_the_lease_but_no_waiter_and_no_token
         .await;
     server.restart();
     expect_soon("lost", holder.lost()).await;
+    holder.release().await.unwrap_err();
     let mut tokens = vec![holder.token()];
     for task in waiting {
         tokens.push(expect_soon("a turn after the restart", task).await.unwrap());
@@ -210,6 +212,7 @@ async fn g4_waiters_start_again_when_the_server_was_emptied_slow() {
     let waiting = spawn_waiter(&client, &lock(&client, "a", ms(600))).await;
     let _: Value = cli(&server, "FLUSHALL");
     expect_soon("lost", holder.lost()).await;
+    holder.release().await.unwrap_err();
     expect_soon("the lock", waiting).await.unwrap().release().await.unwrap();
 }
 

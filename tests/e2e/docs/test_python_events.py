@@ -5,7 +5,7 @@ import sys
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -137,7 +137,7 @@ def test_g1_the_replacement_of_a_lock_in_djangos_cache_shares_its_key(
 
 
 @pytest.mark.parametrize(("database", "stays_held"), [(0, False), (1, True)])
-def test_only_a_lock_in_another_database_survives_clearing_djangos_cache(
+def test_clearing_djangos_cache_costs_a_lease_in_its_database_but_the_key_comes_back(
     database: int, stays_held: bool
 ) -> None:
     """Django's own backend sends FLUSHDB, as django-redis does."""
@@ -149,9 +149,11 @@ def test_only_a_lock_in_another_database_survives_clearing_djangos_cache(
     ):
         cache = RedisCache(url, {})
         lock = client.lock(cache.make_key("import"))
-        with suppress(fencelock.LockLost), lock:
+        with nullcontext() if stays_held else pytest.raises(fencelock.LockLost), lock as lease:
             cache.clear()
-            assert lock.locked() == stays_held
+            with suppress(fencelock.LockLost):
+                lease.renew()
+            wait_until(lock.locked)
 
 
 def test_work_that_renews_by_itself_has_no_limit_but_frees_the_lock_if_it_hangs(

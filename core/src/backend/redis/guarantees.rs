@@ -42,7 +42,7 @@ impl RedisInner {
             let fsync: Option<Vec<String>> =
                 self.ask(&manager, cmd("CONFIG").arg("GET").arg("appendfsync")).await?;
             all.push(restart_guarantee(&info, fsync.and_then(|pair| pair.get(1).cloned())));
-            all.push(memory_guarantee(&info));
+            all.push(self.memory_guarantee(&info));
             all.push(self.failover_guarantee(&info));
             all.push(match self.ask::<(u64, u64)>(&manager, &cmd("TIME")).await? {
                 Some((seconds, micros)) => check_clock_skew(
@@ -58,7 +58,7 @@ impl RedisInner {
     /// Returns the memory guarantee if a server's eviction policy can delete held locks.
     pub(super) async fn eviction_risk(&self) -> Result<Option<Guarantee>> {
         for manager in self.managers().await? {
-            let memory = memory_guarantee(&self.server_info(&manager).await?);
+            let memory = self.memory_guarantee(&self.server_info(&manager).await?);
             if memory.safety == Safety::Risk {
                 return Ok(Some(memory));
             }
@@ -102,6 +102,10 @@ impl RedisInner {
         let reply = manager.send_optional(command).await;
         let reply = reply.map_err(|error| self.server.translate_error(&error))?;
         Ok(reply.and_then(|reply| from_redis_value(reply).ok()))
+    }
+
+    fn memory_guarantee(&self, info: &ServerInfo) -> Guarantee {
+        memory_guarantee(info, self.runs.keeps_deadlines(info.field("run_id")))
     }
 
     fn failover_guarantee(&self, info: &ServerInfo) -> Guarantee {
@@ -201,13 +205,14 @@ fn restart_guarantee(info: &ServerInfo, fsync: Option<String>) -> Guarantee {
     let new = |safety, text| Guarantee::new("restart", safety, text);
     if info.field("aof_enabled").is_empty() {
         let text = "The server doesn't report whether it persists its data. Without INFO, holders \
-                    find out about a restart at once, but can't keep other clients out.";
+                    restore their locks after a restart, but another client can enter first.";
         return new(Safety::Unknown, text).with_remedy("give the user +info");
     }
     if info.numeric_field("aof_enabled") == 0 {
         let text = if !info.field("run_id").is_empty() {
-            "A restart loses all locks acquired since the last snapshot. Their holders find out at \
-             once, and keep connected clients out while they stop, but a new process can enter first."
+            "A restart loses all locks acquired since the last snapshot. Their holders lose their \
+             leases, but keep other fencelock clients out, unless they are paused or cut off for the \
+             first 1.5 s. Detached leases, and the cooldowns of processes that have ended, are lost."
         } else {
             "A restart loses all locks acquired since the last snapshot, so a lock can have two \
              holders for a while."
@@ -227,7 +232,7 @@ fn restart_guarantee(info: &ServerInfo, fsync: Option<String>) -> Guarantee {
     }
 }
 
-fn memory_guarantee(info: &ServerInfo) -> Guarantee {
+fn memory_guarantee(info: &ServerInfo, keeps_deadlines: bool) -> Guarantee {
     let (limit, policy) = (info.numeric_field("maxmemory"), info.field("maxmemory_policy"));
     let new = |safety, text: String| Guarantee::new("memory", safety, text);
     match policy {
@@ -243,6 +248,14 @@ fn memory_guarantee(info: &ServerInfo) -> Guarantee {
         _ if limit == 0 => {
             new(Safety::Safe, "The server has no memory limit, so it never evicts locks.".into())
         }
+        _ if keeps_deadlines && policy.starts_with("volatile-") => new(
+            Safety::Safe,
+            format!(
+                "When its memory is full, the server evicts held locks (maxmemory-policy {policy}). \
+                 Their holders then lose their leases, but keep other fencelock clients out."
+            ),
+        )
+        .with_remedy(lasting_remedy("maxmemory-policy noeviction")),
         _ => new(
             Safety::Risk,
             format!(
@@ -288,7 +301,11 @@ mod tests {
             ("maxmemory_policy:allkeys-lfu", Safety::Unknown),
             ("", Safety::Unknown),
         ] {
-            assert_eq!(memory_guarantee(&info(text)).safety, expected, "{text}");
+            assert_eq!(memory_guarantee(&info(text), false).safety, expected, "{text}");
+        }
+        for (policy, expected) in [("volatile-ttl", Safety::Safe), ("allkeys-lru", Safety::Risk)] {
+            let info = info(&format!("maxmemory:100\r\nmaxmemory_policy:{policy}"));
+            assert_eq!(memory_guarantee(&info, true).safety, expected, "{policy}");
         }
         assert_eq!(restart_guarantee(&info("aof_enabled:0"), None).safety, Safety::Risk);
         assert_eq!(restart_guarantee(&info("aof_enabled:1"), None).safety, Safety::Safe);

@@ -7,7 +7,7 @@ use redis::{Value, cmd, from_redis_value};
 use super::error::{RequestError, mentions_missing_command, mentions_missing_permission};
 use super::guarantees::ServerInfo;
 use super::keys::slot;
-use super::runs::{Primary, Runs};
+use super::runs::{Answer, Primary};
 use super::topology::cluster::NODE_REPLY_TIMEOUT;
 use super::transport::manager::ConnectionManager;
 use super::{RedisInner, Route, scripts};
@@ -25,7 +25,7 @@ impl RedisInner {
     pub(super) async fn handshake(&self) -> Result<()> {
         let cluster = match &self.route {
             Route::Single(manager) => {
-                let checked = self.check_server(manager, &self.prefix.permission_test_key()).await;
+                let checked = self.check_server(manager, None).await;
                 // The URL is right if its sentinels name a primary, even a dead one.
                 let is_named = manager.has_named_primary();
                 return checked.map_err(|it| if is_named { it.mark_failover() } else { it });
@@ -35,24 +35,15 @@ impl RedisInner {
         let primaries = retry_until_reply(|| cluster.primaries())
             .await
             .map_err(|error| self.server.translate_error(&error))?;
-        let Some(test_keys) =
-            primaries.iter().map(|(_, s)| self.prefix.permission_test_key_in_slot(*s)).collect()
-        else {
+        if self.prefix.has_hash_tag() {
             // The prefix puts all keys in one slot, so only the node of that slot needs a check.
-            let permission_test_key = self.prefix.permission_test_key();
-            let manager = cluster.manager_for_slot(slot(permission_test_key.as_bytes())).await;
-            return self
-                .check_server(
-                    &manager.map_err(|error| self.server.translate_error(&error))?,
-                    &permission_test_key,
-                )
-                .await;
-        };
-        let test_keys: Vec<String> = test_keys;
-        let checks = primaries
-            .iter()
-            .zip(&test_keys)
-            .map(|((manager, _), key)| self.check_server(manager, key));
+            let slot = slot(self.prefix.permission_test_key(None).as_bytes());
+            let manager = cluster.manager_for_slot(slot).await;
+            let manager = manager.map_err(|error| self.server.translate_error(&error))?;
+            return self.check_server(&manager, None).await;
+        }
+        let checks =
+            primaries.iter().map(|(manager, slot)| self.check_server(manager, Some(*slot)));
         let mut checks: FuturesUnordered<_> = checks.collect();
         // One reachable node is enough, because a failover may soon replace an unavailable node.
         // Any other kind of error is permanent and fails the handshake.
@@ -69,16 +60,15 @@ impl RedisInner {
         last_error.filter(|_| !is_any_up).map_or(Ok(()), Err)
     }
 
-    async fn check_server(
-        &self,
-        manager: &ConnectionManager,
-        permission_test_key: &str,
-    ) -> Result<()> {
+    /// Checks one server. A node of a cluster needs its first `slot`.
+    async fn check_server(&self, manager: &ConnectionManager, slot: Option<u16>) -> Result<()> {
         let mut permissions = scripts::CHECK_PERMISSIONS.call(1);
-        permissions.arg(permission_test_key).arg(self.prefix.channel(self.client));
-        let (key, replica_commands) = (permission_test_key.as_bytes(), self.replica_commands());
+        permissions
+            .arg(self.prefix.permission_test_key(slot))
+            .arg(self.prefix.channel(self.client));
+        let (key, replica_commands) = (self.prefix.run_key(slot), self.replica_commands());
         let mut commands = redis::pipe();
-        commands.add_command(Runs::question(key));
+        commands.add_command(self.runs.question(&key, true));
         commands.add_command(scripts::CHECK_PERMISSIONS.to_eval_with_source(&permissions));
         for words in replica_commands {
             commands.cmd(words[0]).arg(&words[1..]);
@@ -97,14 +87,16 @@ impl RedisInner {
                 if let Ok(None) = manager.send_optional(cmd(words[0]).arg(&words[1..])).await {
                     let missing = RequestError::NoReplicaCommand(words[0], Some(cause.clone()));
                     self.replicas.give_up(translate_error(missing))?;
-                    return Box::pin(self.check_server(manager, permission_test_key)).await;
+                    return Box::pin(self.check_server(manager, slot)).await;
                 }
             }
         }
         let (replies, connection) = replies.map_err(translate_error)?;
         let mut replies = replies.into_iter();
         let run = replies.next().and_then(Result::ok);
-        let primary = run.and_then(|run| self.runs.record(&connection, key, &run, true).ok());
+        let primary = run.and_then(|run| {
+            self.runs.record(&connection, key.as_bytes(), Answer::parse(&run), true).ok()
+        });
         let rejections = replies.next().transpose().map_err(translate_error).and_then(|reply| {
             let rejections = reply.and_then(|reply| from_redis_value::<Vec<String>>(reply).ok());
             rejections.ok_or_else(|| self.server.unexpected_reply_error("the handshake"))

@@ -70,16 +70,34 @@ impl Prefix {
         [&self.0, HELPER_KEY_PREFIX, "m"].concat()
     }
 
-    /// Returns a key that is never written. The handshake runs commands on it to test permissions.
-    pub(super) fn permission_test_key(&self) -> String {
-        [&self.0, HELPER_KEY_PREFIX, "n"].concat()
+    /// Returns true if the prefix puts all keys in one cluster slot.
+    pub(super) fn has_hash_tag(&self) -> bool {
+        self.0.contains('{')
     }
 
-    /// Returns a permission test key that hashes to `slot`. Returns `None` if the prefix has a hash
-    /// tag, which pins all keys to one slot.
-    pub(super) fn permission_test_key_in_slot(&self, slot: u16) -> Option<String> {
-        (!self.0.contains('{'))
-            .then(|| [&self.0, HELPER_KEY_PREFIX, "n:{", &hash_tag_for_slot(slot), "}"].concat())
+    /// Returns the key with the start of a server's run. A cluster's node has it in its first slot.
+    pub(super) fn run_key(&self, slot: Option<u16>) -> String {
+        self.server_key("r", slot)
+    }
+
+    /// Returns the key with the deadlines of the locks in a slot; see `lua/eviction.lua`.
+    pub(super) fn deadlines_key(&self, slot: u16) -> String {
+        self.server_key("d", Some(slot))
+    }
+
+    /// Returns a key that is never written. The handshake runs commands on it to test permissions.
+    pub(super) fn permission_test_key(&self, slot: Option<u16>) -> String {
+        self.server_key("n", slot)
+    }
+
+    /// Returns a key that belongs to no lock. It hashes to `slot`, unless the prefix has a hash tag.
+    fn server_key(&self, kind: &str, slot: Option<u16>) -> String {
+        match slot.filter(|_| !self.has_hash_tag()) {
+            Some(slot) => {
+                [&self.0, HELPER_KEY_PREFIX, kind, ":{", &hash_tag_for_slot(slot), "}"].concat()
+            }
+            None => [&self.0, HELPER_KEY_PREFIX, kind].concat(),
+        }
     }
 
     /// Returns the SCAN pattern for exactly the keys that begin with this prefix.
@@ -141,6 +159,11 @@ impl Keys<'_> {
     /// Returns the key of the token record.
     pub(super) fn record(&self) -> String {
         self.helper_key("t:{")
+    }
+
+    /// Returns the key of the tombstones that forced releases leave.
+    pub(super) fn tombstones(&self) -> String {
+        self.helper_key("x:{")
     }
 
     fn helper_key(&self, kind: &str) -> String {

@@ -161,11 +161,14 @@ impl RedisInner {
 
     pub(super) async fn release(
         self: &Arc<Self>,
-        waiter: &LockRequest,
+        waiter: &Arc<LockRequest>,
         token: Option<Token>,
         tombstone: bool,
         cooldown: Option<Duration>,
     ) -> Result<ReleaseReply> {
+        let cooling = token
+            .zip(cooldown)
+            .map(|(token, ttl)| Renewal { ttl, ..Renewal::new(waiter.clone(), token) });
         let token = token.map_or(0, Token::get);
         self.observe_token(token);
         let (mut call, slot) = self.build_call(&scripts::RELEASE, waiter, None);
@@ -187,7 +190,17 @@ impl RedisInner {
         }
         let outcome = replies::parse_release_reply(&reply.value)
             .ok_or_else(|| self.server.unexpected_reply_error("a release"))?;
-        Ok(waiter.history.judge_release(outcome, reply.run))
+        // The work has run, so it also needs its cooldown if a new run has lacked the lease.
+        let (is_stored, history) = (outcome == ReleaseReply::Released, &waiter.history);
+        if let Some(lease) = cooling.filter(|_| is_stored || history.is_new_to(reply.run)) {
+            self.remember_cooldown(lease);
+            if is_stored {
+                history.confirm(reply.run);
+            } else {
+                self.restore_cooldowns();
+            }
+        }
+        Ok(history.judge_release(outcome, reply.run))
     }
 
     pub(super) async fn release_batch(&self, leases: &[(Arc<LockRequest>, Token)]) -> Result<bool> {
@@ -263,19 +276,28 @@ impl RedisInner {
         leases.iter().zip(replies).map(judge).collect()
     }
 
-    pub(super) async fn restore(&self, leases: &[Renewal]) -> Vec<Result<RenewReply>> {
+    /// Restores leases, or the cooldowns of released leases whose runs have ended.
+    pub(super) async fn restore(
+        &self,
+        leases: &[Renewal],
+        are_cooldowns: bool,
+    ) -> Vec<Result<RenewReply>> {
         let mut batch = self.new_batch(leases.len());
         for Renewal { waiter, token, ttl, .. } in leases {
-            let (mut call, slot) = self.build_call(&scripts::RESTORE, waiter, None);
-            call.arg(whole_millis(*ttl)).arg(token.get());
+            let tombstones = self.prefix.keys(&waiter.name).tombstones();
+            let (mut call, slot) = self.build_call(&scripts::RESTORE, waiter, Some(tombstones));
+            let run = are_cooldowns.then(|| waiter.history.confirmed_by().to_string());
+            call.arg(whole_millis(*ttl).max(1)).arg(token.get()).arg(run.unwrap_or_default());
             self.add_to_batch(&mut batch, call, slot);
         }
         let replies = self.send_all(self.runner(&scripts::RESTORE, None), &batch).await;
-        let judge = |reply: Result<_, _>| match reply {
-            Ok(_) => Ok(RenewReply::Forgotten),
-            Err(error) => Err(self.translate_write_error(&error)),
+        let judge = |(lease, reply): (&Renewal, Result<ScriptReply, RequestError>)| {
+            let reply = reply.map_err(|error| self.translate_write_error(&error))?;
+            let restored = replies::parse_renew_reply(&reply.value)
+                .ok_or_else(|| self.server.unexpected_reply_error("a restore"))?;
+            Ok(lease.waiter.history.judge_restore(restored, reply.run))
         };
-        replies.into_iter().map(judge).collect()
+        leases.iter().zip(replies).map(judge).collect()
     }
 
     /// Starts a script call with the lock's keys, the waiter's owner value and the channel prefix.

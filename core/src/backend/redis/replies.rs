@@ -81,10 +81,14 @@ pub(super) fn unreached_waiters(reply: &Value) -> impl Iterator<Item = OwnerId> 
     words.skip(1).filter_map(|id| std::str::from_utf8(id).ok()?.parse().ok())
 }
 
+/// Parses the reply to a renewal or a restore.
 pub(super) fn parse_renew_reply(reply: &Value) -> Option<RenewReply> {
-    parse_flag(reply).map(|is_renewed| {
-        if is_renewed { RenewReply::Renewed(Validity::FullTtl) } else { RenewReply::Lost }
-    })
+    match parse_unsigned(reply)? {
+        0 => Some(RenewReply::Lost),
+        1 => Some(RenewReply::Renewed(Validity::FullTtl)),
+        2 => Some(RenewReply::Forgotten),
+        _ => None,
+    }
 }
 
 /// Returns true if the reply to ROLE comes from a server that has no locks of its own.
@@ -171,7 +175,7 @@ mod tests {
         }
         assert_eq!(parse_acquire_reply(&Value::Nil), None);
         assert_eq!(parse_release_reply(&Value::Okay), None);
-        assert_eq!(parse_renew_reply(&Value::Int(2)), None);
+        assert_eq!(parse_renew_reply(&Value::Int(3)), None);
     }
 
     #[test]

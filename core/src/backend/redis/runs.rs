@@ -1,29 +1,50 @@
 //! Finds out which [run](crate::protocol::runs) is behind a connection, and when that run ends.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use redis::{Cmd, Value};
+use redis::{Cmd, Value, cmd, from_redis_value_ref};
 
 use super::error::RequestError;
 use super::keys::slot;
+use super::script_runner::pipeline;
+use super::topology::slots::first_slot_of_node;
 use super::transport::connection::Connection;
-use super::{RedisInner, replies, scripts};
+use super::transport::manager::ConnectionManager;
+use super::{RedisInner, Route, scripts};
 use crate::backend::EventSink;
 use crate::protocol::replicas::ReplicaWatch;
 use crate::protocol::runs::Run;
 use crate::runtime::clock::{Instant, sleep, with_timeout};
+use crate::runtime::host;
 
 /// The time for which a client looks for the next run after its connection has ended. Sentinel
 /// needs over 30 s for a failover by default.
 const SEARCH_TIME: Duration = Duration::from_secs(60);
 const SEARCH_INTERVAL: Duration = Duration::from_millis(500);
+const MAX_SEEN_STARTS: usize = 16;
+
+/// The newest values of run keys that this process has seen. A test suite may flush its server and
+/// connect again for each test, and would otherwise wait for a grace period each time.
+static SEEN_STARTS: Mutex<VecDeque<String>> = Mutex::new(VecDeque::new());
+
+/// Returns `None` if another thread has the list, because that thread may be missing after a fork.
+/// The simulator's processes share their memory, so they get no list.
+fn seen_starts() -> Option<MutexGuard<'static, VecDeque<String>>> {
+    let is_simulated = host::current().is_some() && !cfg!(target_family = "wasm");
+    SEEN_STARTS.try_lock().ok().filter(|_| !is_simulated)
+}
 
 /// A primary during one run. All connections to it share this value.
 #[derive(Default)]
 pub(super) struct Primary {
     pub(super) run: Run,
+    /// The server's first answer, if it names its run.
+    pub(super) answer: Option<Answer>,
+    /// True if the server evicts only keys with an expiry, according to its newest answer.
+    needs_deadlines: AtomicBool,
     replicas: Mutex<ReplicaWatch>,
 }
 
@@ -31,14 +52,46 @@ impl Primary {
     pub(super) fn replicas(&self) -> MutexGuard<'_, ReplicaWatch> {
         self.replicas.lock().unwrap_or_else(PoisonError::into_inner)
     }
+
+    pub(super) fn is_in_grace(&self) -> bool {
+        !self.run.grace_left(Instant::now()).is_zero()
+    }
+
+    /// Returns true if the scripts must keep deadlines; see `lua/eviction.lua`.
+    pub(super) fn needs_deadlines(&self) -> bool {
+        self.needs_deadlines.load(Ordering::Relaxed)
+    }
+}
+
+/// The reply of `lua/run.lua`.
+#[derive(Clone)]
+pub(super) struct Answer {
+    pub(super) name: String,
+    /// The server's time at which the run's first client came, in microseconds.
+    pub(super) start: u64,
+    age: Duration,
+    lacks_replicas: bool,
+    needs_deadlines: bool,
+    pub(super) port: u16,
+}
+
+impl Answer {
+    /// Returns `None` if the server doesn't name its run.
+    pub(super) fn parse(reply: &Value) -> Option<Self> {
+        let (name, start, age, lacks_replicas, needs_deadlines, port) =
+            from_redis_value_ref(reply).ok()?;
+        let age = Duration::from_micros(age);
+        Some(Answer { name, start, age, lacks_replicas, needs_deadlines, port })
+    }
 }
 
 /// The runs that a client has talked to.
 pub(super) struct Runs {
     /// The primaries by the name of their run, or by their address if they don't tell that name.
-    known: Mutex<BTreeMap<Vec<u8>, Arc<Primary>>>,
-    backend: Weak<RedisInner>,
-    events: Arc<dyn EventSink>,
+    known: Mutex<BTreeMap<String, Arc<Primary>>>,
+    /// Empty for the servers of a quorum, which has its own wait after a restart.
+    pub(super) backend: Weak<RedisInner>,
+    pub(super) events: Arc<dyn EventSink>,
 }
 
 impl Runs {
@@ -46,43 +99,78 @@ impl Runs {
         Runs { known: Mutex::default(), backend, events }
     }
 
-    /// Returns the command that asks the server of `key` for its run.
-    pub(super) fn question(key: &[u8]) -> Cmd {
-        scripts::RUN.to_eval_with_source(scripts::RUN.call(1).arg(key))
+    /// Returns the call that asks the server of `key` for its run, and stores nothing.
+    pub(super) fn plain_question(key: &[u8]) -> Cmd {
+        scripts::RUN.call(1).arg(key).arg("read").clone()
     }
 
-    /// Records the reply to a [`question`](Self::question) about `key`. A run that the handshake
-    /// finds has no grace period. Fails while a later run rejects writes, because its holders can't
-    /// use the grace period yet.
+    /// Returns the command that asks a server for its run, and stores the start if it's the first.
+    pub(super) fn question(&self, run_key: &str, is_handshake: bool) -> Cmd {
+        let mode = match is_handshake || self.known().is_empty() {
+            _ if self.backend.strong_count() == 0 => "read",
+            true => "first",
+            false => "later",
+        };
+        let mut call = scripts::RUN.call(1);
+        // A server that lacks a login would close the connection at a call with many arguments.
+        let seen = seen_starts().map(|mut seen| seen.make_contiguous().join(","));
+        call.arg(run_key).arg(mode).arg(seen.unwrap_or_default());
+        scripts::RUN.to_eval_with_source(&call)
+    }
+
+    /// Records a server's answer about `key`. Fails while a new run rejects writes, because its
+    /// holders can't use the grace period yet.
     pub(super) fn record(
         &self,
         connection: &Connection,
         key: &[u8],
-        reply: &Value,
+        answer: Option<Answer>,
         is_handshake: bool,
     ) -> Result<Arc<Primary>, RequestError> {
-        let reply = replies::bytes(reply).filter(|name| !name.is_empty());
-        let name = reply.map(|text| text.strip_suffix(b"!").unwrap_or(text));
-        let id = name.map_or_else(|| connection.address().to_string().into(), <[u8]>::to_vec);
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let id =
+            answer.as_ref().map_or_else(|| connection.address().to_string(), |it| it.name.clone());
+        let mut known = self.known();
         let (number, is_new) = (known.len() as u32 + 1, !known.contains_key(&id));
-        let run = match name {
+        let run = match &answer {
             None => Run::default(),
-            Some(_) if is_handshake || known.is_empty() => Run::first(number),
-            Some(_) if is_new && name != reply => return Err(RequestError::TooFewReplicas),
-            Some(_) => Run::later(number, Instant::now()),
+            Some(answer) if is_new && answer.lacks_replicas => {
+                return Err(RequestError::TooFewReplicas);
+            }
+            Some(answer) if is_handshake || known.is_empty() => {
+                Run::new(number, answer.age, Instant::now())
+            }
+            // The address may have moved to a server that has run for long.
+            Some(_) => Run::new(number, Duration::ZERO, Instant::now()),
         };
-        let new_primary = || Arc::new(Primary { run, ..Primary::default() });
+        let needs_deadlines = answer.as_ref().is_some_and(|it| it.needs_deadlines);
+        let new_primary = || {
+            answer.iter().for_each(remember_start);
+            Arc::new(Primary { run, answer, ..Primary::default() })
+        };
         let primary = known.entry(id).or_insert_with(new_primary).clone();
         drop(known);
+        primary.needs_deadlines.store(needs_deadlines, Ordering::Relaxed);
+        let has_changed = connection.primary().is_some_and(|old| !Arc::ptr_eq(&old, &primary));
         connection.set_primary(Some(primary.clone()));
         if is_new || is_handshake {
             self.watch(connection, key);
         }
-        if is_new && !is_handshake {
-            self.events.on_server_replaced();
+        if (is_new || has_changed) && !is_handshake {
+            self.events.on_incident();
+            self.backend.upgrade().iter().for_each(RedisInner::restore_cooldowns);
         }
         Ok(primary)
+    }
+
+    /// Returns true if the scripts keep deadlines on the server with this `run_id`.
+    pub(super) fn keeps_deadlines(&self, run_id: &str) -> bool {
+        let is_match = |name: &String| !run_id.is_empty() && name.starts_with(run_id);
+        self.backend.strong_count() > 0
+            && self.known().iter().any(|(name, it)| is_match(name) && it.needs_deadlines())
+    }
+
+    pub(super) fn may_need_deadlines(&self) -> bool {
+        self.known().values().any(|primary| primary.needs_deadlines())
     }
 
     /// Tells the holders when this connection ends, and then looks for the run that serves `key`.
@@ -90,10 +178,56 @@ impl Runs {
         connection.on_end(|| {
             let (backend, events, key) = (self.backend.clone(), self.events.clone(), key.to_vec());
             async move {
-                events.on_connection_ended();
+                events.on_incident();
                 search(backend, &key).await;
             }
         });
+    }
+
+    fn known(&self) -> MutexGuard<'_, BTreeMap<String, Arc<Primary>>> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn remember_start(answer: &Answer) {
+    let value = format!("{} {}", answer.name, answer.start);
+    if let Some(mut seen) = seen_starts().filter(|seen| answer.start > 0 && !seen.contains(&value))
+    {
+        seen.truncate(MAX_SEEN_STARTS - 1);
+        seen.push_front(value);
+    }
+}
+
+impl RedisInner {
+    /// Asks for the run behind a connection, and records it. In a cluster, `key` must be on that node.
+    pub(super) async fn find_run(
+        &self,
+        manager: &ConnectionManager,
+        connection: &Connection,
+        key: &[u8],
+        asking: bool,
+    ) -> Result<Arc<Primary>, RequestError> {
+        let ask = async |question, asking| {
+            let reply = manager.send_all_on(connection, &pipeline(question, asking)).await?.pop();
+            Ok::<_, RequestError>(Answer::parse(&reply.unwrap_or(Ok(Value::Nil))?))
+        };
+        if let Route::Single(_) = self.route {
+            // Behind a proxy with several servers, different keys would look like different runs.
+            let run_key = self.prefix.run_key(None);
+            let answer = ask(self.runs.question(&run_key, false), false).await?;
+            return self.runs.record(connection, run_key.as_bytes(), answer, false);
+        }
+        let question = scripts::RUN.to_eval_with_source(&Runs::plain_question(key));
+        let mut answer = ask(question, asking).await?;
+        // All clients must choose the same key, so the node's own layout decides.
+        if answer.as_ref().is_some_and(|it| !self.runs.known().contains_key(&it.name))
+            && let Ok(layout) = connection.send(cmd("CLUSTER").arg("SLOTS")).await
+            && let Some(first) = first_slot_of_node(&layout, slot(key)).filter(|_| !asking)
+        {
+            let question = self.runs.question(&self.prefix.run_key(Some(first)), false);
+            answer = ask(question, false).await.unwrap_or(answer);
+        }
+        self.runs.record(connection, key, answer, false)
     }
 }
 
@@ -103,7 +237,7 @@ async fn search(backend: Weak<RedisInner>, key: &[u8]) {
     let end = Instant::now().plus(SEARCH_TIME);
     while let Some(redis) = backend.upgrade().filter(|_| Instant::now() < end) {
         let runner = redis.runner(&scripts::RUN, None);
-        let question = Runs::question(key);
+        let question = Runs::plain_question(key);
         match with_timeout(redis.request_timeout, redis.send(runner, &question, slot(key))).await {
             Some(Ok(_)) => return,
             Some(Err(error)) if !error.is_transient() => return,

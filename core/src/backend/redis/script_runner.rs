@@ -5,6 +5,7 @@
 
 use std::borrow::Cow;
 use std::sync::Arc;
+use std::time::Duration;
 
 use redis::{Arg, Cmd, Pipeline, Value};
 
@@ -12,17 +13,20 @@ use super::error::RequestError;
 use super::keys::slot;
 use super::replication::{Attempt, Grant};
 use super::replies::{parse_acquire_reply, parse_unsigned};
-use super::runs::{Primary, Runs};
+use super::runs::Primary;
 use super::scripts::{self, Script};
 use super::transport::connection::Connection;
 use super::transport::manager::ConnectionManager;
 use super::{RedisInner, Route};
 use crate::protocol::replicas::Write;
 use crate::protocol::runs::{GrantHistory, Run};
-use crate::runtime::clock::Instant;
+use crate::runtime::clock::{Instant, with_timeout};
 
 /// The maximum number of retries per call: one after NOSCRIPT, and one after READONLY.
 const MAX_RETRIES: usize = 2;
+/// The time for which an acquire whose script is missing waits for the server's run. On a slow server,
+/// the attempt would otherwise end before it has loaded the script.
+const RECHECK_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The proof that a write needs from the replicas.
 #[derive(Clone, Copy, Debug)]
@@ -91,12 +95,13 @@ impl<'a> ScriptRunner<'a> {
         call: &Cmd,
         asking: bool,
     ) -> Result<ScriptReply, RequestError> {
-        let mut reply = self.run_once(manager, call, asking).await;
+        let mut reply = self.run_once(manager, call, asking, false).await;
         for _ in 0..MAX_RETRIES {
             if !matches!(&reply, Err(error) if error.is_retryable()) {
                 break;
             }
-            reply = self.run_once(manager, &self.script.to_eval_with_source(call), asking).await;
+            let call = self.script.to_eval_with_source(call);
+            reply = self.run_once(manager, &call, asking, true).await;
         }
         reply
     }
@@ -106,16 +111,23 @@ impl<'a> ScriptRunner<'a> {
         manager: &ConnectionManager,
         call: &Cmd,
         asking: bool,
+        is_retry: bool,
     ) -> Result<ScriptReply, RequestError> {
         let manager = self.manager(manager);
         let connection = manager.connection().await?;
+        let find_primary = || Box::pin(self.find_primary(&manager, &connection, call, asking));
         let primary = match self.known_primary(&connection, call) {
+            // Behind a proxy, a missing script is an idle client's only sign of a restart.
+            Some(primary) if is_retry && self.is(&scripts::ACQUIRE) && !primary.is_in_grace() => {
+                let found = with_timeout(RECHECK_TIMEOUT, find_primary()).await;
+                found.and_then(Result::ok).unwrap_or(primary)
+            }
             Some(primary) => primary,
-            None => Box::pin(self.find_primary(&manager, &connection, call, asking)).await?,
+            None => find_primary().await?,
         };
-        let (mut call, mut runner, run) = (Cow::Borrowed(call), *self, primary.run);
-        if !run.grace_left(Instant::now()).is_zero() {
-            call.to_mut().arg("grace");
+        let (mut runner, run, is_in_grace) = (*self, primary.run, primary.is_in_grace());
+        let call = self.adapt(call, &primary, is_in_grace);
+        if is_in_grace {
             runner.followers = &[];
         }
         if !asking && self.replica_wait.is_none() && runner.followers.is_empty() {
@@ -137,7 +149,9 @@ impl<'a> ScriptRunner<'a> {
     ) -> Result<ScriptReply, RequestError> {
         let (started, slot) = (Instant::now(), self.is_cluster().then(|| slot(first_key(&call))));
         let mut commands = pipeline(call, asking);
-        self.followers.iter().for_each(|call| _ = commands.add_command(call.clone()));
+        for call in self.followers {
+            commands.add_command(self.adapt(call, primary, false).into_owned());
+        }
         let mut attempt = None;
         match self.replica_wait {
             Some(ReplicaWait::Count { replicas, timeout_ms }) => {
@@ -227,6 +241,17 @@ impl<'a> ScriptRunner<'a> {
                 primary => primary?,
             },
         };
+        let (mut adapted, is_in_grace) = (Pipeline::new(), primary.is_in_grace());
+        let calls = if is_in_grace || primary.needs_deadlines() || self.is(&scripts::RESTORE) {
+            // A new run lacks the script, and would reject the whole batch.
+            let loading = is_in_grace.then(|| self.script.to_eval_with_source(first));
+            for call in loading.iter().chain(calls.cmd_iter().skip(is_in_grace.into())) {
+                adapted.add_command(self.adapt(call, &primary, is_in_grace).into_owned());
+            }
+            &adapted
+        } else {
+            calls
+        };
         let (results, acknowledged) = match self.replica_wait {
             Some(ReplicaWait::NoFailover) => {
                 let (endpoint, now) = (manager.endpoint(), Instant::now());
@@ -251,6 +276,31 @@ impl<'a> ScriptRunner<'a> {
         Ok(results.into_iter().map(|result| result.map(reply)).collect())
     }
 
+    /// Adds the facts about this primary to a call.
+    fn adapt<'c>(&self, call: &'c Cmd, primary: &Primary, is_in_grace: bool) -> Cow<'c, Cmd> {
+        let with_deadlines = || {
+            let key = self.holder?.prefix.deadlines_key(slot(first_key(call)));
+            self.script.with_deadlines.as_ref()?.to_call_with_key(call, &key)
+        };
+        let adapted = primary.needs_deadlines().then(with_deadlines).flatten();
+        let mut call = adapted.map_or(Cow::Borrowed(call), Cow::Owned);
+        if self.is(&scripts::RESTORE) {
+            let start = primary.answer.as_ref().map_or(0, |answer| answer.start);
+            call.to_mut().arg(primary.run.number()).arg(start);
+        } else if is_in_grace {
+            // The other clients must still miss the script, so that they ask for the run.
+            if self.is(&scripts::ACQUIRE) {
+                call = scripts::with_other_hash(&call).map_or(call, Cow::Owned);
+            }
+            call.to_mut().arg("grace");
+        }
+        call
+    }
+
+    fn is(&self, script: &Script) -> bool {
+        std::ptr::eq(self.script, script)
+    }
+
     /// Returns the manager of the connection that the calls use.
     fn manager<'m>(&self, manager: &'m ConnectionManager) -> Cow<'m, ConnectionManager> {
         match self.replica_wait {
@@ -268,7 +318,7 @@ impl<'a> ScriptRunner<'a> {
         let Some(redis) = self.holder else { return Some(Arc::default()) };
         // The search for a run must not start the next one, or an idle client would reconnect each
         // time the server closes its idle connection.
-        if !std::ptr::eq(self.script, &*scripts::RUN) {
+        if !self.is(&scripts::RUN) {
             redis.runs.watch(connection, first_key(call));
         }
         connection.primary()
@@ -282,16 +332,11 @@ impl<'a> ScriptRunner<'a> {
         asking: bool,
     ) -> Result<Arc<Primary>, RequestError> {
         let Some(redis) = self.holder else { return Ok(Arc::default()) };
-        // Behind a proxy with several servers, different keys would look like different runs.
-        let fixed_key = redis.prefix.permission_test_key();
-        let key = if self.is_cluster() { first_key(call) } else { fixed_key.as_bytes() };
-        let commands = pipeline(Runs::question(key), asking);
-        let reply = manager.send_all_on(connection, &commands).await?.pop();
-        redis.runs.record(connection, key, &reply.unwrap_or(Ok(Value::Nil))?, false)
+        redis.find_run(manager, connection, first_key(call), asking).await
     }
 }
 
-fn pipeline(call: Cmd, asking: bool) -> Pipeline {
+pub(super) fn pipeline(call: Cmd, asking: bool) -> Pipeline {
     let mut commands = Pipeline::with_capacity(4);
     if asking {
         commands.cmd("ASKING");

@@ -4,6 +4,7 @@
 //! change of each key once, whatever its cause, and the client then reads that key again.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -51,6 +52,8 @@ struct TrackingInner {
     prefix: Prefix,
     client: ClientId,
     events: Arc<dyn EventSink>,
+    /// Becomes true when a server accepts the commands.
+    is_tracked: Arc<AtomicBool>,
 }
 
 impl Tracking {
@@ -60,9 +63,11 @@ impl Tracking {
         prefix: Prefix,
         client: ClientId,
         events: Arc<dyn EventSink>,
+        is_tracked: Arc<AtomicBool>,
     ) -> Self {
         let leases = Arc::default();
-        let inner = TrackingInner { leases, endpoint, connector, prefix, client, events };
+        let inner =
+            TrackingInner { leases, endpoint, connector, prefix, client, events, is_tracked };
         Tracking { inner: Arc::new(inner), task: Mutex::new(Task::NotStarted) }
     }
 
@@ -164,6 +169,7 @@ impl TrackingInner {
                 reply => drop(reply?),
             }
         }
+        self.is_tracked.store(true, Ordering::Relaxed);
         Ok(Some(listener))
     }
 

@@ -49,7 +49,7 @@ pub(crate) fn machine(
 fn lease_in(state: State) -> LeaseMachine {
     let events: &[Event<'_>] = match state {
         Held => &[],
-        RunningOut => &[Event::OtherNameLost],
+        RunningOut => &[Event::OtherNameLost { is_kept: false }],
         Kept => &[Event::Forgotten],
         Clearing => &[Event::Revoked],
         Releasing => &[Event::Release],
@@ -89,7 +89,7 @@ fn effects(lease: &mut LeaseMachine, event: Event<'_>, now: u64) -> String {
 fn table(error: &Error) -> Vec<(Event<'_>, [&'static str; 5])> {
     let request = |purpose| Request { purpose, number: 0, sent: at(1_500) };
     let [renewal, check, restore] = [Purpose::Renew(ms(30_000)), Purpose::Check, Purpose::Restore].map(request);
-    let incident = |is_new_run| Event::Incident { is_new_run, ask_at: at(2_000) };
+    let other_name_lost = |is_kept| Event::OtherNameLost { is_kept };
     let short = Limits { max_hold: Some(ms(5_000)), ..RENEWING };
     let session = Event::SessionExtended { until: at(60_000), has_recovered: true };
     let release_reply = Event::ReleaseReply;
@@ -100,20 +100,24 @@ fn table(error: &Error) -> Vec<(Event<'_>, [&'static str; 5])> {
         (Event::Reply(check, Ok(RENEWED)),                  ["", "", "", "", ""]),
         (Event::Reply(renewal, Ok(RenewReply::Lost)),       ["Clearing", "Clearing", "", "", ""]),
         (Event::Reply(check, Ok(RenewReply::Forgotten)),    ["Kept", "Kept", "", "", ""]),
+        (Event::Reply(renewal, Ok(RenewReply::Kept)),       ["Kept", "Kept", "", "", ""]),
         (Event::Reply(restore, Ok(RenewReply::Forgotten)),  ["", "", "", "", ""]),
+        (Event::Reply(restore, Ok(RenewReply::Kept)),       ["", "", "longer", "", ""]),
+        (Event::Reply(restore, Ok(RenewReply::Lost)),       ["", "", "Clearing", "", ""]),
         (Event::Reply(renewal, Err(error)),                 ["warn", "warn", "", "", ""]),
         (Event::Reply(restore, Err(error)),                 ["", "", "", "", ""]),
-        (Event::Renewed(ms(30_000), at(1_500), Validity::FullTtl), ["longer", "", "", "", ""]),
+        (Event::Renewed(ms(30_000), at(1_500), Validity::FullTtl), ["longer", "", "longer", "", ""]),
         (Event::Failed(error),                              ["", "", "", "", ""]),
-        (session,                                           ["longer", "", "", "", ""]),
+        (session,                                           ["longer", "", "longer", "", ""]),
         (Event::SessionFailed(error),                       ["warn", "warn", "", "", ""]),
         (Event::Hint,                                       ["ask", "ask", "", "", ""]),
-        (incident(false),                                   ["ask", "ask", "", "", ""]),
-        (incident(true),                                    ["ask", "ask", "", "", ""]),
+        (Event::Incident { ask_at: at(2_000) },             ["ask", "ask", "", "", ""]),
         (Event::Revoked,                                    ["Clearing", "Clearing", "Clearing", "", ""]),
         (Event::Forgotten,                                  ["Kept", "Kept", "", "", ""]),
         (Event::AllTaken(short),                            ["shorter", "", "", "", ""]),
-        (Event::OtherNameLost,                              ["RunningOut", "", "", "", ""]),
+        (other_name_lost(false),                            ["RunningOut", "", "", "", ""]),
+        (other_name_lost(true),                             ["RunningOut", "", "", "", ""]),
+        (Event::Abandoned,                                  ["", "", "", "", ""]),
         (Event::Closed { is_exit: false },                  ["Clearing", "Clearing", "Clearing", "", ""]),
         (Event::Closed { is_exit: true },                   ["Clearing", "Clearing", "Clearing", "", ""]),
         (Event::Detach,                                     ["Detached", "Detached", "", "", ""]),
@@ -234,17 +238,56 @@ fn g7_no_event_makes_a_lease_without_its_lock_ask_the_server() {
 }
 
 #[test]
-fn g1_neither_a_hint_nor_the_reply_to_a_renewal_repeats_or_ends_a_restore() {
+fn g1_neither_a_hint_nor_the_reply_to_a_renewal_overtakes_or_ends_a_restore() {
     let mut lease = lease_in(Kept);
-    let Some(Action::Send(restore, _)) = lease.handle(Event::Timer, at(2_000)).action else {
-        panic!()
-    };
+    let restore = send(&mut lease, 2_000);
     let renewal = Request { purpose: Purpose::Check, ..restore };
     lease.handle(Event::Hint, at(2_001));
     lease.handle(Event::Reply(renewal, Ok(RENEWED)), at(2_002));
+    lease.handle(Event::Forgotten, at(2_002));
     assert_eq!(lease.due, at(4_000));
-    lease.handle(Event::Reply(restore, Ok(RenewReply::Forgotten)), at(2_003));
-    assert_eq!(lease.due, at(DEADLINE));
+    lease.handle(Event::Reply(restore, Ok(RenewReply::Kept)), at(2_003));
+    assert_eq!(effects(&mut lease, Event::Timer, 2_003), "renew");
+}
+
+fn send(lease: &mut LeaseMachine, now: u64) -> Request {
+    let Some(Action::Send(request, _)) = lease.handle(Event::Timer, at(now)).action else {
+        panic!("no request is due")
+    };
+    request
+}
+
+/// Lets the server keep a lease after these events, and returns the time at which its lock ends.
+fn end_of_lock(limits: Limits, events: &[Event<'_>]) -> Instant {
+    let mut lease = machine(owner(1), limits, false, 0, 0);
+    events.iter().for_each(|event| _ = lease.handle(*event, at(1_000)));
+    while lease.state().has_lock() && lease.due < at(200_000) {
+        let now = lease.due;
+        if let Some(Action::Send(request, _)) = lease.handle(Event::Timer, now).action {
+            let reply = if lease.state() == Kept { RenewReply::Kept } else { RENEWED };
+            lease.handle(Event::Reply(request, Ok(reply)), now);
+        }
+    }
+    lease.deadline.get().min(at(200_000))
+}
+
+#[test]
+fn g1_a_lost_lease_is_only_renewed_while_its_holder_may_work_and_its_options_allow_it() {
+    let (forgotten, abandoned) = (Event::Forgotten, Event::Abandoned);
+    let other = |is_kept| Event::OtherNameLost { is_kept };
+    for (limits, events, end) in [
+        (RENEWING, &[forgotten][..], 200_000),
+        (RENEWING, &[other(true)], 200_000),
+        (RENEWING, &[other(true), forgotten], 200_000),
+        (Limits { max_hold: Some(ms(70_000)), ..RENEWING }, &[forgotten], 70_000),
+        (Limits { renew: false, ..RENEWING }, &[forgotten], DEADLINE),
+        (RENEWING, &[forgotten, abandoned], DEADLINE),
+        (RENEWING, &[abandoned, other(true)], DEADLINE),
+        (RENEWING, &[other(false)], DEADLINE),
+        (RENEWING, &[other(false), forgotten], DEADLINE),
+    ] {
+        assert_eq!(end_of_lock(limits, events), at(end), "{limits:?} {events:?}");
+    }
 }
 
 /// Returns a lease of 3 s, whose delays aren't at their upper limits.

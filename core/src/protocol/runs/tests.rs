@@ -9,6 +9,10 @@ fn at(millis: u64) -> Instant {
     Instant::from_nanos(0).plus(Duration::from_millis(1_000_000 + millis))
 }
 
+fn run(number: u32) -> Run {
+    Run::new(number, Duration::ZERO, at(0))
+}
+
 fn granted_by(run: Run) -> GrantHistory {
     let history = GrantHistory::default();
     history.confirm(run);
@@ -16,16 +20,31 @@ fn granted_by(run: Run) -> GrantHistory {
 }
 
 #[test]
-fn g1_only_a_later_run_has_a_grace_period() {
-    assert_eq!(Run::first(1).grace_left(at(0)), Duration::ZERO);
-    let later = Run::later(2, at(0));
-    assert_eq!(later.grace_left(at(500)), Duration::from_secs(1));
-    assert_eq!(later.grace_left(at(1_500)), Duration::ZERO);
+fn g1_the_grace_period_counts_from_the_start_of_its_run() {
+    let left =
+        |age, now| Run::new(1, Duration::from_millis(age), at(0)).grace_left(at(now)).as_millis();
+    assert_eq!(
+        [left(0, 500), left(0, 1_500), left(400, 100), left(60_000, 0)],
+        [1_000, 0, 1_000, 0]
+    );
+}
+
+#[test]
+fn g1_a_restored_lease_belongs_to_the_run_that_has_stored_it() {
+    use RenewReply::*;
+    for (reply, meaning, next) in
+        [(RENEWED, Kept, Lost), (Forgotten, Forgotten, Forgotten), (Lost, Lost, Forgotten)]
+    {
+        let history = granted_by(run(1));
+        history.forget();
+        assert_eq!(history.judge_restore(reply, run(2)), meaning);
+        assert_eq!(history.judge_renewal(Lost, run(2)), next);
+    }
 }
 
 #[test]
 fn g1_a_lease_is_only_forgotten_if_both_runs_are_known_and_differ() {
-    let (unknown, one, two) = (Run::default(), Run::first(1), Run::later(2, at(0)));
+    let (unknown, one, two) = (Run::default(), run(1), run(2));
     for (granted, asked, expected) in [
         (one, two, RenewReply::Forgotten),
         (two, one, RenewReply::Forgotten),
@@ -39,26 +58,23 @@ fn g1_a_lease_is_only_forgotten_if_both_runs_are_known_and_differ() {
 
 #[test]
 fn g1_a_lease_that_has_survived_a_restart_belongs_to_the_new_run() {
-    let (history, later) = (granted_by(Run::first(1)), Run::later(2, at(0)));
+    let (history, later) = (granted_by(run(1)), run(2));
     assert_eq!(history.judge_renewal(RENEWED, later), RENEWED);
     assert_eq!(history.judge_renewal(RenewReply::Lost, later), RenewReply::Lost);
 }
 
 #[test]
 fn g6_a_restored_key_makes_no_renewal_and_no_release_succeed() {
-    let history = granted_by(Run::first(1));
-    assert_eq!(
-        history.judge_release(ReleaseReply::Released, Run::first(1)),
-        ReleaseReply::Released
-    );
+    let history = granted_by(run(1));
+    assert_eq!(history.judge_release(ReleaseReply::Released, run(1)), ReleaseReply::Released);
     history.forget();
-    assert_eq!(history.judge_renewal(RENEWED, Run::first(1)), RenewReply::Forgotten);
-    assert_eq!(history.judge_release(ReleaseReply::Released, Run::first(1)), ReleaseReply::Lost);
+    assert_eq!(history.judge_renewal(RENEWED, run(1)), RenewReply::Kept);
+    assert_eq!(history.judge_release(ReleaseReply::Released, run(1)), ReleaseReply::Lost);
 }
 
 #[test]
 fn g6_only_the_run_of_a_grant_knows_that_a_later_lease_has_followed_it() {
-    let judge = |reply, run| granted_by(Run::first(1)).judge_release(reply, Run::first(run));
+    let judge = |reply, number| granted_by(run(1)).judge_release(reply, run(number));
     assert_eq!(judge(ReleaseReply::Superseded, 1), ReleaseReply::Superseded);
     assert_eq!(judge(ReleaseReply::Superseded, 2), ReleaseReply::Unknown);
     assert_eq!(judge(ReleaseReply::Released, 2), ReleaseReply::Released);
@@ -67,8 +83,8 @@ fn g6_only_the_run_of_a_grant_knows_that_a_later_lease_has_followed_it() {
 #[test]
 fn g1_a_retry_waits_for_the_first_write_of_the_same_grant_on_the_same_run() {
     let (history, token) = (GrantHistory::default(), |number| Token::new(number).unwrap());
-    assert_eq!(history.first_offset(Run::first(1), token(7), 100), 100);
-    assert_eq!(history.first_offset(Run::first(1), token(7), 200), 100);
-    assert_eq!(history.first_offset(Run::first(1), token(8), 300), 300);
-    assert_eq!(history.first_offset(Run::first(2), token(8), 400), 400);
+    assert_eq!(history.first_offset(run(1), token(7), 100), 100);
+    assert_eq!(history.first_offset(run(1), token(7), 200), 100);
+    assert_eq!(history.first_offset(run(1), token(8), 300), 300);
+    assert_eq!(history.first_offset(run(2), token(8), 400), 400);
 }

@@ -19,11 +19,12 @@ async fn risks(url: &str) -> Vec<&'static str> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_single_server_reports_risks_of_persistence_and_eviction() {
-    let evicts = ["--maxmemory", "100mb", "--maxmemory-policy", "volatile-lru"];
+    let evicts = |policy| ["--maxmemory", "100mb", "--maxmemory-policy", policy];
     for (arguments, expected) in [
         (&[][..], vec!["restart"]),
         (&["--appendonly", "yes"], vec![]),
-        (&evicts, vec!["restart", "memory"]),
+        (&evicts("volatile-lru"), vec!["restart"]),
+        (&evicts("allkeys-lru"), vec!["restart", "memory"]),
     ] {
         let server = RedisServer::start_with(arguments);
         assert_eq!(risks(&server.url()).await, expected, "{arguments:?}");

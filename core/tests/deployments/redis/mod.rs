@@ -6,10 +6,12 @@ mod doctor;
 mod failovers;
 mod frozen_at_connect;
 mod managed;
+mod probes;
 mod quorum;
 mod replicas;
 mod replicas_auto;
 mod restarts;
+mod restores;
 mod sentinel;
 #[cfg(feature = "aws-lc-rs")]
 mod tls;

@@ -56,7 +56,7 @@ async fn g1_g4_holders_and_waiters_survive_the_death_of_the_primary() {
     // The holder finds out from the new primary, long before its deadline.
     wait_until("lost", || async { unreplicated.renew().await.is_err() && !unreplicated.is_held() })
         .await;
-    assert!(unreplicated.is_lost());
+    assert!(unreplicated.is_lost() && unreplicated.release().await.is_err());
     let next = expect_soon("the name is free", lock(&client, "unreplicated", LONG_TTL).acquire())
         .await
         .unwrap();
@@ -159,6 +159,7 @@ async fn g1_g4_holders_and_waiters_follow_the_sentinels() {
     primary_port.store(new.port(), Ordering::Relaxed);
     tokio::time::sleep(CACHE_EXPIRY_DELAY).await;
     assert_eq!(holder.renew().await.unwrap_err().kind().code(), "LOST");
+    drop(holder);
     let _lease = expect_soon("a grant", waiting).await.unwrap();
     assert!(has_lock(new.port(), "a"));
     wait_until("a moved subscription", || async {

@@ -4,11 +4,13 @@ use std::ops::Range;
 
 use redis::FromRedisValue;
 
-use super::RedisServer;
+use super::{RUN_KEY, RedisServer};
 use crate::process::wait_for;
 
 const SLOTS: u16 = 16_384;
 const MASTERS: u16 = 3;
+/// The hash tags that fencelock uses for the first slot of each master.
+const FIRST_TAGS: [&str; MASTERS as usize] = ["1bz", "450", "hja"];
 
 /// A Redis Cluster with three masters.
 pub struct RedisCluster {
@@ -46,6 +48,9 @@ impl RedisCluster {
                 info.contains("cluster_state:ok")
                     && info.contains(&format!("cluster_known_nodes:{}\r", MASTERS + replicas))
             });
+        }
+        for (node, tag) in cluster.nodes.iter().zip(FIRST_TAGS) {
+            let _ = node.skip_grace_period(&format!("{RUN_KEY}:{{{tag}}}"));
         }
         let id: String = cluster.query(0, &["CLUSTER", "MYID"]);
         for replica in &cluster.nodes[MASTERS.into()..] {

@@ -7,13 +7,13 @@ pub mod sentinel;
 mod server;
 
 use redis::aio::MultiplexedConnection;
-use redis::{Connection, RedisResult};
+use redis::{Connection, InfoDict, RedisResult};
 
 pub use self::cluster::RedisCluster;
 pub use self::command_proxy::{Command, CommandProxy};
 pub use self::pair::RedisPair;
 pub use self::sentinel::RedisSentinel;
-pub use self::server::{RedisServer, SECOND_PORT};
+pub use self::server::{RUN_KEY, RedisServer, SECOND_PORT};
 use crate::process::wait_for;
 
 /// The arguments that make a replica sync at once.
@@ -23,6 +23,15 @@ const FAST_REPLICATION: &[&str] =
 /// Opens a connection without fencelock.
 pub async fn connect(url: &str) -> RedisResult<MultiplexedConnection> {
     redis::Client::open(url)?.get_multiplexed_async_connection().await
+}
+
+/// Makes a server's run look old to the clients that use `run_key`, so that their first lock doesn't
+/// wait for 1.5 s.
+pub fn skip_grace_period(url: &str, run_key: &str) -> RedisResult<()> {
+    let mut connection = redis::Client::open(url)?.get_connection()?;
+    let info: InfoDict = redis::cmd("INFO").query(&mut connection)?;
+    let name = ["run_id", "master_replid2"].map(|it| info.get::<String>(it).unwrap_or_default());
+    redis::cmd("SET").arg(run_key).arg(name.concat() + " 1").exec(&mut connection)
 }
 
 /// Returns how often the server has run these lower-case commands, also inside scripts.
@@ -35,9 +44,10 @@ pub async fn calls(connection: &mut MultiplexedConnection, commands: &[&str]) ->
     Ok(stats.lines().filter_map(count).sum())
 }
 
-/// Returns all keys, sorted.
+/// Returns all keys but the run key, sorted.
 pub async fn keys(connection: &mut MultiplexedConnection) -> RedisResult<Vec<String>> {
     let mut keys: Vec<String> = redis::cmd("KEYS").arg("*").query_async(connection).await?;
+    keys.retain(|key| key != RUN_KEY);
     keys.sort();
     Ok(keys)
 }

@@ -14,6 +14,9 @@ use crate::{DataDir, Port, programs};
 /// A placeholder in a server's arguments for [`RedisServer::second_port`].
 pub const SECOND_PORT: &str = "<second port>";
 
+/// The key with the start of a server's run, for the default prefix and outside a cluster.
+pub const RUN_KEY: &str = "fencelock:~fl1:r";
+
 /// The file with the seconds by which a server's clock is ahead.
 const CLOCK_FILE: &str = "clock";
 const SOCKET_FILE: &str = "redis.sock";
@@ -58,7 +61,15 @@ impl RedisServer {
         let process = ServerProcess::start(command, dir);
         let mut server = RedisServer { process, port, second_port };
         server.wait_until_ready()?;
+        // A server that demands a login, or isn't ready for keys, keeps its grace period.
+        let _ = server.skip_grace_period(RUN_KEY);
         Ok(server)
+    }
+
+    /// Calls [`skip_grace_period`](super::skip_grace_period). Each new server gets this for
+    /// [`RUN_KEY`], but not after a restart.
+    pub fn skip_grace_period(&self, run_key: &str) -> RedisResult<()> {
+        super::skip_grace_period(&self.unix_url(), run_key)
     }
 
     fn wait_until_ready(&mut self) -> Result<(), EarlyExit> {

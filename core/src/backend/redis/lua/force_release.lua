@@ -1,10 +1,12 @@
 -- Ends the lease with the given value, even if a client other than fencelock holds it. If the lock
 -- has changed hands since the client read that value, this does nothing.
 -- With a token, it ends the lease that has this token instead, but never a cooldown.
+-- KEYS: those of common.lua, and the tombstones, which keep restore.lua from bringing a lease back.
+--   They are owner ids, and outlast their leases, whose ends in ms are the scores.
 -- ARGV: 1 the holder's value, or '' with a token, 2 channel prefix, 3 token, if any
 -- Returns 1, or 0 if the lease no longer exists.
 local value, token, holder = ARGV[1], tonumber(ARGV[3]), redis.call('GET', LOCK)
-local min_limit = parse_min_limit(holder)
+local min_limit, left = parse_min_limit(holder), redis.call('PTTL', LOCK)
 
 -- Returns the owner value of the unexpired lease or cooldown that has the token.
 local function find_by_token()
@@ -38,14 +40,13 @@ end
 -- The token record isn't marked as released, so the holder's own release will report a loss.
 local client = parse_owner(value)
 if client then
+  redis.call('ZREMRANGEBYSCORE', KEYS[5], '0', now_ms() - RECORD_TTL)
+  redis.call('ZADD', KEYS[5], now_ms() + left, owner_id(value))
+  redis.call('PEXPIRE', KEYS[5], math.max(left + RECORD_TTL, redis.call('PTTL', KEYS[5])))
   publish(client, 'lost ' .. value)
 end
 if min_limit then
   load_group(min_limit)
-end
-if token and min_limit then
-  -- The record only has the newest lost token, so restore.lua needs a tombstone for this lease.
-  add_tombstone(owner_id(value))
 end
 if min_limit and IN_GRACE_PERIOD then
   -- As at a release, the room may belong to a forgotten lease.

@@ -1,7 +1,8 @@
 -- Renews one lease. It never shortens the lease, and never creates the lock again.
 -- KEYS: lock, token record, and with a limit above 1 also the leases; see common.lua
 -- ARGV: 1 owner value, 2 ttl ms, 3 token
--- Returns 1 if the lease now lasts for at least a full ttl, or 0 if it has ended.
+-- Returns 1 if the lease now lasts for at least a full ttl, 0 if it has ended, or FORGOTTEN if the
+-- token record has no trace of it, as after a flush.
 -- Redis calls: usually 4, and 8 if the lease shares the lock.
 local left, flag = tonumber(ARGV[2]), 'H'
 local holder = redis.call('GET', KEYS[1])
@@ -9,12 +10,15 @@ local holder = redis.call('GET', KEYS[1])
 -- A replica that has never seen the token can't know if the lease has ended, so this makes it fail
 -- with READONLY, by a write that changes nothing. No other rejection may hide a loss.
 local function ended()
-  local newest_token = tonumber(string.sub(redis.call('GET', KEYS[2]) or '', 1, TOKEN_END)) or 0
-  local reply = newest_token < tonumber(ARGV[3]) and redis.pcall('SETRANGE', KEYS[2], '0', '')
+  local token = tonumber(ARGV[3])
+  local newest, lost = string.match(redis.call('GET', KEYS[2]) or '', '^(%d+) %u (%d+)')
+  local is_unseen = (tonumber(newest) or 0) < token
+  local reply = is_unseen and redis.pcall('SETRANGE', KEYS[2], '0', '')
   if type(reply) == 'table' and string.find(reply.err, 'READONLY') then
     redis.call('SETRANGE', KEYS[2], '0', '')
   end
-  return 0
+  -- A record that began after the lease's grant counts all earlier tokens as lost.
+  return (is_unseen or tonumber(lost) > token) and FORGOTTEN or 0
 end
 
 if holder == ARGV[1] then

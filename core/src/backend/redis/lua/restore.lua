@@ -1,58 +1,60 @@
--- Stores a lease again that a restart or a failover has lost, so that it keeps rivals out while its
--- holder stops. The lease stays lost, and takes nothing from a holder that has entered meanwhile.
--- ARGV: 1 owner value, 2 channel prefix, 3 ms until the lease's deadline, 4 token
--- Returns 1 if it has stored the lease, and otherwise 0.
-local caller, left, token = ARGV[1], tonumber(ARGV[3]), tonumber(ARGV[4])
-local _, ttl, limit = parse_owner(caller)
+-- Stores a lease or a cooldown again that the server has forgotten, so that it keeps rivals out. A
+-- lease stays lost, and takes nothing from a holder that has entered in this run.
+-- KEYS: those of common.lua, and the tombstones of force_release.lua
+-- ARGV: 1 owner value, 2 channel prefix, 3 ms to last, 4 token, 5 for a cooldown the number of the
+--   run that has it and otherwise '', 6 the number of this run, 7 its start; see run.lua
+-- Returns 1 if the lock now lasts that long, 2 if a rival has it, or 0 if the lease had ended.
+local lease, left, token = ARGV[1], tonumber(ARGV[3]), tonumber(ARGV[4])
+local id, wants_cooldown, run_start = owner_id(lease), ARGV[5] ~= '', tonumber(ARGV[7])
+local _, _, limit = parse_owner(lease)
+local value = wants_cooldown and cooldown_value(lease) or lease
 local holder = redis.call('GET', LOCK)
 local min_limit = parse_min_limit(holder)
-
--- Returns true if the data shows that the lease had ended before the server forgot anything.
-local function has_ended_here()
-  if record.lost_token == token then
-    return true
-  elseif limit > 1 or not record.token then
-    return false
-  end
-  -- A token is the time of its grant, so this key hasn't expired. It was deleted on purpose.
-  local was_deleted = record.token == token and record.flag == 'H' and now() < token + ttl * 1000
-  return was_deleted or record.token > token
+local own_score = limit > 1 and redis.call('ZSCORE', LEASES, value)
+if ARGV[5] == ARGV[6] then
+  return 1
 end
 
--- Returns true if the lock's holders come from data that is older than the caller's grant, and so
--- have ended. Lower tokens alone don't prove that, because this server's clock may be behind.
-local function is_holder_outdated()
-  local excludes_caller = parse_owner(holder) and holder ~= caller or min_limit and limit == 1
-  if not excludes_caller or not record.token or record.token >= token then
-    return false
-  end
-  local uptime = tonumber(info_field('server', 'uptime_in_seconds') or '')
-  local was_promoted = string.find(info_field('replication', 'master_replid2') or '', '[^0]')
-  -- The uptime is a difference of whole seconds.
-  return was_promoted or uptime and math.floor(record.token / 1e6) <= math.floor(now() / 1e6) - uptime
-end
+-- A token is at least the time of its grant, so this run has made no grant if all are lower.
+read_record()
+local is_inherited = record.token and record.token < run_start
 
 -- Older data can still have the caller's queue entry. After its removal, only a tombstone can have
--- the owner id, and that means that the release has overtaken this request.
-read_record()
-dequeue(caller)
-if has_ended_here() or redis.call('ZSCORE', QUEUE, owner_id(caller)) then
+-- the owner id, and that means that a DEL or the release has come before this request.
+dequeue(lease)
+local has_tombstone = redis.call('ZSCORE', KEYS[5], id)
+  or not wants_cooldown and redis.call('ZSCORE', QUEUE, id)
+local was_deleted = not holder and own_score and is_live(own_score)
+local has_successor = limit == 1 and is_inherited and record.token > token
+if has_tombstone or was_deleted or has_successor then
   return 0
-elseif holder and is_holder_outdated() then
-  redis.call('DEL', LOCK)
-  holder, min_limit = nil, nil
+elseif holder == value or holder == EVICTED or holder == DELETED then
+  left = math.max(left, redis.call('PTTL', LOCK))
+  if holder ~= value then
+    -- A new run doesn't know that the previous one has evicted keys.
+    redis.call('SET', LOCK, EVICTED, 'PX', left)
+    return 1
+  end
 end
-if holder and not min_limit then
-  return 0
-elseif min_limit then
+
+-- Holders that exclude the caller had ended before its grant, if their tokens are lower.
+if holder and not (min_limit and limit > 1) then
+  local is_own = parse_owner(holder) and owner_id(holder) == id
+  local has_ended = (min_limit or parse_owner(holder)) and is_inherited and record.token < token
+  if not is_own and not has_ended then
+    return 2
+  end
+  redis.call('DEL', LOCK)
+  min_limit = nil
+end
+if min_limit then
+  left = math.max(left, lease_expiry(own_score or 0) - now_ms())
+  redis.call('ZREM', LEASES, lease, value, id)
   load_group(min_limit)
 else
   end_reservations()
 end
-if group and (redis.call('ZSCORE', LEASES, caller) or not group.has_room(limit)) then
-  group.save()
-  return 0
-elseif limit > 1 and not group then
+if limit > 1 and not group then
   load_group()
 end
 
@@ -61,10 +63,11 @@ local lost_token = record.flag ~= 'R' and record.token or record.lost_token
 record.token, record.flag = math.max(record.token or 0, token), 'R'
 record.lost_token = math.max(lost_token or 0, token)
 if limit > 1 then
-  group.add(caller, now_ms() + left, token, limit)
+  -- Older data may fill the group with holders that have left, so the limit doesn't apply.
+  group.add(value, now_ms() + left, token, limit)
   group.save()
 else
-  redis.call('SET', LOCK, caller, 'PX', left)
+  redis.call('SET', LOCK, value, 'PX', left)
   write_record(left)
 end
 return 1

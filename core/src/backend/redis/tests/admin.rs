@@ -127,7 +127,7 @@ async fn list_takes_the_prefix_literally() {
     let mut fixture = Fixture::new().await;
     for (prefix, other) in [("a*b?", "axxbxn"), ("[a-c]:", "b:n"), ("\\d", "dn"), ("^]-", "^n")] {
         let redis = connect_with_prefix(&fixture.server.url(), prefix).await;
-        expect_granted(redis.acquire(&waiter("n", TTL), AcquireMode::Enqueue).await.unwrap());
+        acquire_after_grace(&redis).await;
         fixture.set(other, "x");
         let names: Vec<_> = redis.list().await.unwrap().into_iter().map(|i| i.name).collect();
         assert_eq!(names, ["n"], "{prefix}");

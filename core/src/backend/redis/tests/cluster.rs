@@ -57,6 +57,9 @@ async fn g1_every_script_runs_on_the_node_of_its_lock_key_whatever_the_name_slow
 
     for prefix in ["", "fencelock:", "app{7}:"] {
         let clients = self::clients(&nodes, prefix);
+        let run_key = format!("{prefix}~fl1:r");
+        let node = &nodes[usize::from(slot(run_key.as_bytes()) / SLOTS_PER_NODE)];
+        node.skip_grace_period(&run_key).unwrap();
         // 400 names for all prefixes together.
         for name in super::keys::tricky_names().iter().step_by(14) {
             let key = format!("{prefix}{}", name.as_str());
@@ -77,6 +80,8 @@ async fn skip_the_question_for_the_run(redis: &Redis) {
 async fn run_every_script(redis: &Redis, name: &str) {
     let [holder, waiting, late] = [waiter(name, TTL), waiter(name, TTL), waiter(name, TTL)];
     let token = expect_granted(redis.acquire(&holder, AcquireMode::Enqueue).await.unwrap());
+    // The client has asked again if the node lacked the script.
+    skip_the_question_for_the_run(redis).await;
     expect_queued(redis.acquire(&waiting, AcquireMode::Enqueue).await.unwrap());
     expect_queued(redis.acquire(&waiting, AcquireMode::Poll).await.unwrap());
     redis.release(&late, None, true).await.unwrap();

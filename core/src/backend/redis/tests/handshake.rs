@@ -135,7 +135,7 @@ async fn g10_another_database_needs_the_permission_to_select_it() {
     assert_eq!(error.kind(), ErrorKind::AuthFailed, "{error}");
     add_user(&server, "locker", &[&permissions()[..], &["+select"]].concat());
     let (redis, _) = connect(&format!("{url}3")).await;
-    expect_granted(redis.acquire(&waiter("n", TTL), AcquireMode::Enqueue).await.unwrap());
+    acquire_after_grace(&redis).await;
 }
 
 #[tokio::test]
@@ -147,7 +147,7 @@ async fn g10_the_minimum_permissions_work_with_another_prefix() {
     let theirs: Vec<_> = theirs.iter().map(String::as_str).collect();
     let url = add_user(&server, "shop", &theirs);
     let redis = connect_with_prefix(&url, "shop:").await;
-    expect_granted(redis.acquire(&waiter("n", TTL), AcquireMode::Enqueue).await.unwrap());
+    acquire_after_grace(&redis).await;
     let error = connect_error(&url).await;
     assert_eq!(error.kind(), ErrorKind::AuthFailed, "locks of another prefix: {error}");
 }
@@ -176,7 +176,7 @@ async fn g10_credentials_are_checked_at_once_and_never_shown() {
         format!("redis://:s3cret%26%25@localhost:{port}/?protocol=resp3"),
     ] {
         let (redis, _) = connect(&url).await;
-        expect_granted(redis.acquire(&waiter("n", TTL), AcquireMode::Enqueue).await.unwrap());
+        acquire_after_grace(&redis).await;
         expect_queued(redis.acquire(&waiter("n", TTL), AcquireMode::Enqueue).await.unwrap());
         assert_eq!(redis.list().await.unwrap().len(), 1);
         redis.force_release(&Name::new("n").unwrap()).await.unwrap();

@@ -77,6 +77,10 @@ fn g1_the_layout_of_keys_is_fixed() {
     assert_eq!(keys.queue(), format!("fencelock:~fl1:q:{{{tag}}}:orders/42"));
     assert_eq!(keys.record(), format!("fencelock:~fl1:t:{{{tag}}}:orders/42"));
     assert_eq!(keys.leases(), format!("fencelock:~fl1:l:{{{tag}}}:orders/42"));
+    assert_eq!(keys.tombstones(), format!("fencelock:~fl1:x:{{{tag}}}:orders/42"));
+    assert_eq!(prefix.deadlines_key(keys.slot), format!("fencelock:~fl1:d:{{{tag}}}"));
+    assert_eq!(prefix.run_key(None), "fencelock:~fl1:r");
+    assert_eq!(prefix.run_key(Some(keys.slot)), format!("fencelock:~fl1:r:{{{tag}}}"));
     assert_eq!(prefix.channel_prefix(), "fencelock:~fl1:w:");
 }
 
@@ -86,7 +90,7 @@ const TAG_OF_ORDERS_42: &str = "1u5";
 fn g1_the_tags_of_all_slots_are_fixed() {
     let prefix = Prefix::new("").unwrap();
     let tag = |slot| {
-        let key = prefix.permission_test_key_in_slot(slot).unwrap();
+        let key = prefix.permission_test_key(Some(slot));
         key.split(['{', '}']).nth(1).unwrap().to_owned()
     };
     let tags: Vec<_> = (0..SLOT_COUNT).map(tag).collect();

@@ -212,7 +212,10 @@ async fn g6_a_forced_release_ends_all_leases_that_exist() {
     // The record remembers only the newest lost lease.
     for ((holder, token), reply) in holders.iter().zip([ReleaseReply::Unknown, ReleaseReply::Lost])
     {
-        assert_eq!(fixture.renew_one(holder, *token).await, RenewReply::Lost);
+        let lease = Renewal::new(holder.clone(), *token);
+        if fixture.renew_one(holder, *token).await != RenewReply::Lost {
+            assert_eq!(fixture.restore(&lease).await, RenewReply::Lost);
+        }
         assert_eq!(fixture.release_lease(holder, *token).await, reply);
     }
 }
@@ -223,9 +226,8 @@ async fn g1_a_permit_that_is_forced_in_the_grace_period_is_not_handed_over() {
     let fixture = Fixture::new().await;
     let [(_, token), (other, _)] = [fixture.hold_limited(2).await, fixture.hold_limited(2).await];
     fixture.queue_limited(2).await;
-    let (names, mut call) = (keys("n"), scripts::FORCE_RELEASE.call(4));
-    call.arg(&names.lock).arg(&names.queue).arg(&names.record).arg(&names.leases);
-    call.arg("").arg(&fixture.redis.inner.channel_prefix).arg(token.get()).arg("grace");
+    let (mut call, _) = fixture.redis.inner.build_force_release(&other.name, b"");
+    call.arg(token.get()).arg("grace");
     let reply = fixture.redis.inner.run(&scripts::FORCE_RELEASE, &call, 0).await;
     assert_eq!(reply.unwrap(), redis::Value::Int(1));
     assert_eq!(fixture.holders().await, owners(&[&other]));

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use fencelock_testkit::redis::RedisServer;
+use fencelock_testkit::redis::{RUN_KEY, RedisServer};
 use redis::{Connection, FromRedisValue, ToRedisArgs};
 
 use super::{Redis, owner_value, scripts};
@@ -28,6 +28,7 @@ mod claims;
 mod cluster;
 mod connection;
 mod errors;
+mod eviction;
 mod fast_paths;
 mod handover;
 mod handshake;
@@ -117,8 +118,10 @@ impl Fixture {
         seconds * 1_000_000 + micros
     }
 
+    /// Returns all keys but the run key.
     fn all_keys(&mut self) -> Vec<String> {
         let mut keys: Vec<String> = self.command(&["KEYS", "*"]);
+        keys.retain(|key| key != RUN_KEY);
         keys.sort();
         keys
     }
@@ -241,6 +244,19 @@ fn owner_value(waiter: &LockRequest, redis: &Redis) -> String {
 #[track_caller]
 fn expect_granted(reply: AcquireReply) -> Token {
     testing::expect_granted(reply).0
+}
+
+/// Acquires the lock on a server whose grace period the test kit couldn't skip.
+async fn acquire_after_grace(redis: &Redis) -> Token {
+    let waiter = waiter("n", TTL);
+    loop {
+        match redis.acquire(&waiter, AcquireMode::Enqueue).await {
+            Ok(reply) => return expect_granted(reply),
+            Err(error) => {
+                tokio::time::sleep(error.pause().unwrap_or_else(|| panic!("{error}"))).await
+            }
+        }
+    }
 }
 
 /// Asserts that `value` is at most `of`, and only slightly less.

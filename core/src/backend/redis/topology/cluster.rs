@@ -233,6 +233,13 @@ impl Cluster {
         Ok(self.route(slot).await?.1)
     }
 
+    /// Returns the connection manager for `slot`, if the current layout has a node for it.
+    pub(crate) fn known_manager(&self, slot: u16) -> Option<ConnectionManager> {
+        let mut table = self.table();
+        let node = table.layout.primary_index(slot).filter(|_| !table.is_closed)?;
+        Some(table.manager(node, &self.connector))
+    }
+
     /// Returns the address of the node that serves `slot`, or of any node if that one is unknown.
     pub(crate) fn node(&self, slot: u16) -> ConnectionAddr {
         let table = self.table();
@@ -323,7 +330,7 @@ impl Cluster {
         table.manager(node, &self.connector)
     }
 
-    fn refresh_in_background(self: &Arc<Self>) {
+    pub(crate) fn refresh_in_background(self: &Arc<Self>) {
         drop(self.start_refresh());
     }
 

@@ -98,6 +98,13 @@ pub(crate) fn lists_replica(reply: &Value, slot: u16) -> Option<bool> {
     })
 }
 
+/// Returns the first slot of the node that serves `slot`, according to a reply to CLUSTER SLOTS.
+pub(crate) fn first_slot_of_node(reply: &Value, slot: u16) -> Option<u16> {
+    let layout = SlotLayout::parse(reply, &NodeAddress::default())?;
+    let node = layout.primary_index(slot)?;
+    (0..=slot).find(|first| layout.primary_index(*first) == Some(node))
+}
+
 fn parse_address(node: &Value, queried: &NodeAddress) -> Option<NodeAddress> {
     let Value::Array(fields) = node else {
         return None;
@@ -138,6 +145,7 @@ mod tests {
         let primaries: Vec<_> = layout.primaries().into_iter().map(|(_, slot)| slot).collect();
         assert_eq!(primaries, [0, 6, 7]);
         assert_eq!(layout.nodes().len(), 4);
+        assert_eq!([5, 6, 900].map(|slot| first_slot_of_node(&reply, slot)), [0, 6, 7].map(Some));
         assert!(SlotLayout::parse(&Value::Nil, &("x".to_owned(), 1)).is_none());
         assert_eq!(SlotLayout::default().primary_index(3), None);
     }

@@ -196,22 +196,36 @@ impl Connection {
         self.await_reply(self.requests.clone().send_packed_commands(commands, 0, count)).await
     }
 
+    /// Sends a command whose missing reply doesn't make the requests wait for a new connection.
+    pub(crate) async fn send_probe(&self, command: &Cmd) -> RedisResult<Value> {
+        self.drive(self.requests.clone().send_packed_command(command)).await
+    }
+
+    /// Returns a number that rises whenever data arrives.
+    pub(crate) fn read_count(&self) -> u64 {
+        self.state.read_count()
+    }
+
     async fn await_reply<T>(
         &self,
         request: impl Future<Output = RedisResult<T>>,
     ) -> RedisResult<T> {
         let guard = InFlightGuard::new(self);
+        let reply = self.drive(request).await;
+        guard.complete(&reply);
+        reply
+    }
+
+    async fn drive<T>(&self, request: impl Future<Output = RedisResult<T>>) -> RedisResult<T> {
         // The driver never fails a request that enters its queue just as the connection closes.
         let closed = || Err(io::Error::from(io::ErrorKind::BrokenPipe).into());
         let request = pin!(request);
         let request = self.state.closed.run_until_cancelled(request);
         let request = pin!(request.map(|reply| reply.unwrap_or_else(closed)));
-        let reply = match &self.driver {
+        match &self.driver {
             Driver::Direct(driver) => driver.run(request).await,
             Driver::Task { .. } => request.await,
-        };
-        guard.complete(&reply);
-        reply
+        }
     }
 
     pub(crate) fn address(&self) -> &ConnectionAddr {

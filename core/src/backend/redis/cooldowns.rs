@@ -1,0 +1,90 @@
+//! Remembers a client's cooldowns, and restores them in a new [run](crate::protocol::runs).
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use super::{MAX_BATCH_SIZE, RedisInner};
+use crate::backend::Watch;
+use crate::name::Name;
+use crate::protocol::messages::Renewal;
+use crate::protocol::owner::OwnerId;
+use crate::protocol::runs::GRACE_PERIOD;
+use crate::runtime::clock::{Instant, sleep, with_timeout};
+use crate::runtime::task::spawn;
+
+/// The most cooldowns that a client remembers. It forgets those that end first.
+const MAX_COOLDOWNS: usize = 1_000;
+const RETRY_DELAY: Duration = Duration::from_millis(250);
+
+/// The released leases by the end of their cooldowns, each with the probes of its server.
+type ByEnd = BTreeMap<(Instant, OwnerId), (Renewal, Watch)>;
+
+#[derive(Default)]
+pub(super) struct Cooldowns {
+    by_end: Mutex<ByEnd>,
+    /// True if a restore waits for its turn, so that another one isn't needed.
+    is_due: AtomicBool,
+}
+
+impl Cooldowns {
+    /// Forgets the cooldowns that have ended at `now`, and returns the others.
+    pub(super) fn remaining(&self, now: Instant) -> MutexGuard<'_, ByEnd> {
+        let mut by_end = self.by_end.lock().unwrap_or_else(PoisonError::into_inner);
+        while by_end.len() > MAX_COOLDOWNS
+            || by_end.first_key_value().is_some_and(|((end, _), _)| *end <= now)
+        {
+            by_end.pop_first();
+        }
+        by_end
+    }
+
+    /// Forgets the cooldowns of a name that this client releases by force.
+    pub(super) fn forget(&self, name: &Name) {
+        self.remaining(Instant::now()).retain(|_, (lease, _)| lease.waiter.name != *name);
+    }
+}
+
+impl RedisInner {
+    /// Remembers the cooldown of a released lease, which lasts for the lease's `ttl` from now.
+    pub(super) fn remember_cooldown(&self, lease: Renewal) {
+        // The grace period of a new run outlasts a short cooldown.
+        if lease.ttl > GRACE_PERIOD {
+            let (now, probes) = (Instant::now(), self.probe_server_of(&lease.waiter.name));
+            let key = (now.plus(lease.ttl), lease.waiter.owner);
+            self.cooldowns.remaining(now).insert(key, (lease, probes));
+        }
+    }
+
+    /// Restores each cooldown whose server has a new run, in the background.
+    pub(super) fn restore_cooldowns(self: &Arc<Self>) {
+        let is_needed = !self.cooldowns.remaining(Instant::now()).is_empty();
+        if is_needed && !self.cooldowns.is_due.swap(true, Ordering::AcqRel) {
+            spawn(self.clone().restore_cooldowns_until_reply());
+        }
+    }
+
+    async fn restore_cooldowns_until_reply(self: Arc<Self>) {
+        loop {
+            self.cooldowns.is_due.store(false, Ordering::Release);
+            let (now, mut by_shard) = (Instant::now(), BTreeMap::<_, Vec<_>>::new());
+            for ((end, _), (lease, _)) in &*self.cooldowns.remaining(now) {
+                let lease = Renewal { ttl: now.until(*end), ..lease.clone() };
+                by_shard.entry(self.shard(&lease.waiter.name)).or_default().push(lease);
+            }
+            let batches = by_shard.values().flat_map(|leases| leases.chunks(MAX_BATCH_SIZE));
+            let send = async |batch| {
+                let replies = with_timeout(self.request_timeout, self.restore(batch, true)).await;
+                replies.is_some_and(|all| {
+                    !all.iter().any(|it| it.as_ref().is_err_and(|it| it.is_transient()))
+                })
+            };
+            let are_done = futures_util::future::join_all(batches.map(send)).await;
+            if !are_done.contains(&false) || self.cooldowns.is_due.swap(true, Ordering::AcqRel) {
+                return;
+            }
+            sleep(RETRY_DELAY).await;
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! Tests of the deadlines that keep a lock on a server that evicts keys with an expiry.
+
+use super::*;
+use crate::protocol::messages::{RenewReply, Renewal};
+
+impl Fixture {
+    async fn evicting() -> Self {
+        let limits = ["--maxmemory", "100mb", "--maxmemory-policy", "volatile-lru"];
+        Self::on(RedisServer::start_with(&limits)).await
+    }
+
+    /// Makes the server evict exactly these keys.
+    fn evict(&mut self, evicted: &[&String]) {
+        let mut spared = self.all_keys();
+        spared.retain(|key| !evicted.contains(&key));
+        let spared = Vec::from_iter(spared.into_iter().map(|key| (self.pttl(&key), key)));
+        spared.iter().for_each(|(_, key)| self.command::<()>(&["PERSIST", key]));
+        let () = self.command(&["CONFIG", "SET", "maxmemory", "1"]);
+        while evicted.iter().any(|key| self.command(&["EXISTS", key])) {}
+        let () = self.command(&["CONFIG", "SET", "maxmemory", "100mb"]);
+        for (left, key) in spared.iter().filter(|(left, _)| *left > 0) {
+            let () = self.command(&["PEXPIRE", key, &left.to_string()]);
+        }
+    }
+
+    async fn is_busy(&self, limit: u32) -> bool {
+        self.try_acquire(&limited("n", TTL, limit)).await == AcquireReply::Busy
+    }
+
+    fn deadlines(&mut self) -> Vec<String> {
+        let key = self.all_keys().into_iter().find(|key| key.contains(":d:{"));
+        key.map_or(Vec::new(), |key| self.command(&["ZRANGE", &key, "0", "-1"]))
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs a server: make test-core"]
+async fn g1_an_evicted_lease_keeps_rivals_out_until_its_release() {
+    let KeyNames { lock, record, .. } = keys("n");
+    for evicted in [&[&lock][..], &[&lock, &record]] {
+        for is_noticed in [false, true] {
+            let mut fixture = Fixture::evicting().await;
+            let lease = fixture.lease(1).await;
+            fixture.evict(evicted);
+            assert!(fixture.is_busy(1).await && fixture.is_busy(2).await);
+            if is_noticed {
+                assert_eq!(fixture.renew_until_reply(&lease).await, RenewReply::Forgotten);
+                assert_eq!(fixture.restore(&lease).await, RenewReply::Kept);
+                assert_eq!(fixture.get(&lock), Some(owner_value(&lease.waiter, &fixture.redis)));
+                fixture.evict(evicted);
+                assert!(fixture.is_busy(1).await);
+            }
+            fixture.end(&lease).await;
+            assert_eq!(fixture.deadlines(), [""; 0]);
+            assert!(!fixture.is_busy(1).await);
+        }
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs a server: make test-core"]
+async fn g1_evicted_permits_keep_everyone_out_until_their_last_deadline() {
+    let KeyNames { lock, record, leases, .. } = keys("n");
+    for evicted in [&[&lock][..], &[&leases], &[&lock, &leases, &record]] {
+        let mut fixture = Fixture::evicting().await;
+        let [first, _second] = [fixture.lease(2).await, fixture.lease(2).await];
+        fixture.evict(evicted);
+        assert!(fixture.is_busy(2).await, "{evicted:?}");
+        assert_just_below(fixture.pttl(&lock), TTL);
+        assert_eq!(fixture.renew_until_reply(&first).await, RenewReply::Forgotten);
+        assert_eq!(
+            fixture.restore(&Renewal { ttl: TTL * 2, ..first.clone() }).await,
+            RenewReply::Kept
+        );
+        fixture.end(&first).await;
+        fixture.evict(&[&lock]);
+        assert!(fixture.is_busy(2).await);
+        assert_just_below(fixture.pttl(&lock), TTL * 2);
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs a server: make test-core"]
+async fn g1_a_deadline_follows_renewals_and_cooldowns() {
+    let (mut fixture, lock) = (Fixture::evicting().await, keys("n").lock);
+    let lease = Renewal { ttl: TTL * 3, ..fixture.lease(1).await };
+    fixture.renew_until_reply(&lease).await;
+    fixture.evict(&[&lock]);
+    assert!(fixture.is_busy(1).await);
+    assert_just_below(fixture.pttl(&lock), TTL * 3);
+    fixture.restore(&lease).await;
+    fixture.redis.release_with_cooldown(&lease.waiter, lease.token, false, TTL * 2).await.unwrap();
+    fixture.evict(&[&lock]);
+    assert!(fixture.is_busy(1).await);
+    assert_just_below(fixture.pttl(&lock), TTL * 2);
+}
+
+#[tokio::test]
+#[ignore = "needs a server: make test-core"]
+async fn g6_a_del_frees_the_lock_at_its_deadline_and_a_forced_release_at_once() {
+    let mut fixture = Fixture::evicting().await;
+    let lease = fixture.lease(1).await;
+    fixture.expire_lock();
+    assert_eq!(fixture.renew_until_reply(&lease).await, RenewReply::Lost);
+    fixture.end(&lease).await;
+    assert!(fixture.is_busy(1).await);
+    assert_just_below(fixture.pttl(&keys("n").lock), TTL);
+    for _ in ["the deleted lease", "its successor"] {
+        assert!(fixture.redis.force_release(&lease.waiter.name).await.unwrap());
+        assert!(!fixture.is_busy(1).await);
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs a server: make test-core"]
+async fn g7_the_next_use_of_a_slot_removes_the_deadlines_of_crashed_holders() {
+    let mut fixture = Fixture::evicting().await;
+    expect_granted(fixture.enqueue(&waiter("{n}crashed", ms(100))).await);
+    wait_until("the expiry", || std::future::ready(fixture.get("fencelock:{n}crashed").is_none()))
+        .await;
+    let next = waiter("{n}next", TTL);
+    let token = expect_granted(fixture.enqueue(&next).await);
+    assert_eq!(fixture.deadlines().len(), 2);
+    fixture.redis.release(&next, Some(token), false).await.unwrap();
+    assert_eq!(fixture.deadlines(), [""; 0]);
+}
+
+#[tokio::test]
+#[ignore = "needs a server: make test-core"]
+async fn only_a_server_that_can_evict_locks_and_spares_other_keys_pays_for_deadlines() {
+    for (limit, policy) in [("0", "volatile-lru"), ("99mb", "noeviction"), ("99mb", "allkeys-lru")]
+    {
+        let server = RedisServer::start_with(&["--maxmemory", limit, "--maxmemory-policy", policy]);
+        let mut fixture = Fixture::on(server).await;
+        fixture.lease(1).await;
+        assert_eq!(fixture.all_keys().len(), 2, "{policy}");
+    }
+}
