@@ -1,0 +1,119 @@
+"""Measures the costs of the protection from Redis's restarts and evictions, on loopback.
+
+usage: restarts.py ROUNDS
+"""
+
+import logging
+import sys
+import time
+import timeit
+from statistics import median
+from urllib.parse import urlsplit
+
+import fencelock
+import redis
+from rig import HANG, TARGET, Rig
+
+MANY = 10_000
+WINDOW = 5
+
+
+class Server:
+    """A Redis of its own."""
+
+    def __init__(self, rig: Rig) -> None:
+        self.kit = rig.start(TARGET / "debug/testkit", "serve", "redis")
+        assert self.kit.stdout
+        self.url = self.kit.stdout.readline().decode().strip()
+        self.admin = rig.enter_context(redis.Redis.from_url(self.url))
+
+    def restart(self) -> None:
+        assert self.kit.stdin and self.kit.stdout
+        self.kit.stdin.write(b"restart\n")
+        self.kit.stdin.flush()
+        self.kit.stdout.readline()
+
+    def calls(self, *commands: str) -> int:
+        stats = self.admin.info("commandstats")
+        return sum(stats.get(f"cmdstat_{name}", {"calls": 0})["calls"] for name in commands)
+
+
+def hold(rig: Rig, url: str, count: int) -> list[fencelock.Lease]:
+    """Acquires leases whose ttl is so long that no renewal falls into a measurement."""
+    client = fencelock.connect(url)
+    rig.callback(client.close, force=True)
+    leases = [client.lock(f"job/{number}", ttl=3600).acquire() for number in range(count)]
+    time.sleep(1)
+    return leases
+
+
+def probes(count: int, has_proxy: bool) -> tuple[float, ...]:
+    """Returns the pings, the scripts and the client's milliseconds of processor time per second."""
+    with Rig() as rig:
+        server = Server(rig)
+        link = rig.start(TARGET / "bench/link", urlsplit(server.url).port).receive()
+        _leases = hold(rig, f"redis://127.0.0.1:{link}/" if has_proxy else server.url, count)
+
+        def read() -> tuple[float, ...]:
+            return server.calls("ping"), server.calls("eval", "evalsha"), time.process_time() * 1e3
+
+        before = read()
+        time.sleep(WINDOW)
+        return tuple((new - old) / WINDOW for old, new in zip(before, read(), strict=True))
+
+
+def first_lock() -> float:
+    with Rig() as rig:
+        server = Server(rig)
+        server.restart()
+        began = time.monotonic()
+        with fencelock.connect(server.url) as client, client.lock("first"):
+            return time.monotonic() - began
+
+
+def restore() -> float:
+    """Returns the time from the start of a new run until it has all leases."""
+    with Rig() as rig:
+        server = Server(rig)
+        _leases = hold(rig, server.url, MANY)
+        server.restart()
+        end = time.monotonic() + HANG
+        # Each lease has its lock and its token record.
+        while server.admin.dbsize() <= 2 * MANY:
+            assert time.monotonic() < end, "a lease wasn't restored"
+            time.sleep(0.01)
+        start = server.admin.get("fencelock:~fl1:r")
+        assert start
+        return time.time() - int(start.split()[1]) / 1e6
+
+
+def eviction() -> float:
+    """Returns the time of a free lock with deadlines, as a multiple of the time without them."""
+    with Rig() as rig:
+        plain, evicting = Server(rig), Server(rig)
+        evicting.admin.config_set("maxmemory", "1gb", "maxmemory-policy", "volatile-lru")
+        locks = [rig.enter_context(fencelock.connect(it.url)).lock("a") for it in (plain, evicting)]
+
+        def measure(lock: fencelock.Lock) -> float:
+            return timeit.timeit(lambda: lock.acquire().release(), number=500)
+
+        return median(measure(locks[1]) / measure(locks[0]) for _ in range(9))
+
+
+def main(rounds: range) -> None:
+    print("| Measurement | Result |\n|---|--:|")
+    for count, has_proxy in (1, False), (MANY, False), (MANY, True):
+        results = [probes(count, has_proxy) for _ in rounds]
+        pings, scripts, processor = map(median, zip(*results, strict=True))
+        leases = f"{count:,} lease{'s' * (count > 1)}{', behind a proxy' * has_proxy}"
+        costs = f"{pings:.0f} `PING`, {scripts:.0f} scripts, {processor:.1f} ms of processor time"
+        print(f"| Each second with {leases} | {costs} |")
+    print(f"| The first lock on a new server | {median(first_lock() for _ in rounds):.2f} s |")
+    print(f"| Restoring {MANY:,} leases | {median(restore() for _ in rounds):.2f} s |")
+    ratio = median(eviction() for _ in rounds)
+    print(f"| A free lock under `volatile-lru`, with `noeviction` as 1 | {ratio:.2f} |")
+
+
+if __name__ == "__main__":
+    logging.disable()
+    main(range(int(sys.argv[1])))
