@@ -1,7 +1,7 @@
 //! A model of PostgreSQL's row locks, and a sale that runs under `lock.transaction`.
 //!
 //! The model recognizes the fence's statements, but doesn't run their SQL. Tests on real databases
-//! check the SQL. No fault gives an amnesty here: two sales must never overlap.
+//! check the SQL. No fault is an excuse here: two sales must never overlap.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};

@@ -3,13 +3,14 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use crate::executor::{Process, chance, now, pick, random, sleep, sleep_until, up_to};
+use crate::executor::{Process, Time, chance, now, pick, random, sleep, sleep_until, up_to};
+use crate::losses::{Cause, Excuse, LossGuard};
 use crate::network::{self, Connection, TCP_TIMEOUT};
 use crate::plan::Topology;
 use crate::redis::Data;
-use crate::safety::{self, Amnesty};
-use crate::servers;
+use crate::workload::{Program, Work};
 use crate::world::{World, trace};
+use crate::{safety, servers};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
@@ -28,18 +29,26 @@ pub(crate) enum Fault {
     LoseReplies,
     /// One connection loses all data in silence, until TCP gives it up.
     BlackHole,
+    /// One client's attempts to connect hang forever, while its open connections work.
+    HangingConnect,
     PauseClient,
     CrashClient,
+    /// Another program starts, also just after a restart.
+    NewClient,
     FreezeServer,
     /// A server restarts with all its data.
     Restart,
     RestartEmpty,
     RestartFromSnapshot,
+    /// A server's host dies, so that no connection ends, and the server returns without data.
+    SilentRestart,
     /// A promoted replica, which has run for long and has older data, replaces a server.
     Replace,
     FlushAll,
     FlushScripts,
     OutOfMemory,
+    /// A server with a `volatile-*` policy evicts some keys that have an expiry.
+    Evict,
     DenyCommand,
     StepClockBack,
     StepClockForward,
@@ -50,7 +59,7 @@ pub(crate) enum Fault {
 }
 
 impl Fault {
-    pub(crate) const ALL: [Fault; 22] = [
+    pub(crate) const ALL: [Fault; 26] = [
         Fault::CutLink,
         Fault::Partition,
         Fault::DelayRequests,
@@ -73,10 +82,15 @@ impl Fault {
         Fault::StepClockForward,
         Fault::Failover,
         Fault::ForceRelease,
+        Fault::HangingConnect,
+        Fault::NewClient,
+        Fault::SilentRestart,
+        Fault::Evict,
     ];
 
     /// The faults after which a quorum no longer counts the votes of a server.
-    pub(crate) const RESTARTS: [Fault; 5] = [
+    pub(crate) const RESTARTS: [Fault; 6] = [
+        Fault::SilentRestart,
         Fault::Restart,
         Fault::RestartEmpty,
         Fault::RestartFromSnapshot,
@@ -84,12 +98,13 @@ impl Fault {
         Fault::FlushAll,
     ];
 
-    /// Returns the relative probability that a plan has this fault. A fault with an amnesty hides
+    /// Returns the relative probability that a plan has this fault. A fault that is an excuse hides
     /// others, so it is rare.
     pub(crate) fn weight(self, topology: Topology) -> f64 {
         match (self, topology) {
             (Fault::Failover, Topology::Sentinel) => 2.0,
-            (Fault::Failover, _) => 0.0,
+            (Fault::Failover, _) | (Fault::Evict, Topology::Quorum) => 0.0,
+            (Fault::Evict, _) => 2.0,
             (Fault::ForceRelease | Fault::StepClockForward | Fault::StepClockBack, _) => 0.4,
             (Fault::Partition | Fault::LoseReplies, _) => 1.5,
             _ => 1.0,
@@ -115,6 +130,9 @@ pub(crate) async fn inject(world: Rc<World>, fault: Fault) {
             harm(&pick(&connections));
         }
     };
+    if let Some((excuse, client, end)) = obstacle(fault, client, end) {
+        world.losses.borrow_mut().add_obstacle(excuse, client, end);
+    }
     match fault {
         Fault::CutLink => network::with_link(client, server, |link| link.cut_until(end)),
         Fault::Partition => {
@@ -122,6 +140,8 @@ pub(crate) async fn inject(world: Rc<World>, fault: Fault) {
                 for server in (0..plan.servers).filter(|_| chance(0.35)) {
                     trace!(world, "FAULT cuts {client:?} from s{server}");
                     network::with_link(*client, server, |link| link.cut_until(end));
+                    let losses = &mut world.losses.borrow_mut();
+                    losses.add_obstacle(Excuse::CutOffHolder, Some(*client), end);
                 }
             }
         }
@@ -133,15 +153,33 @@ pub(crate) async fn inject(world: Rc<World>, fault: Fault) {
             c.replies.lose_all_and_close_at(now() + up_to(plan.round_trip));
         }),
         Fault::BlackHole => on_connection(&|c| c.lose_all_and_close_at(now() + TCP_TIMEOUT)),
+        Fault::HangingConnect => {
+            network::with_link(client, server, |link| link.swallow_connects_until(end));
+        }
+        Fault::NewClient => run_new_program(&world).await,
         Fault::PauseClient => client.pause_until(end),
         Fault::CrashClient => client.crash(),
         Fault::FreezeServer => world.servers().nodes[server].process.pause_until(end),
         Fault::Restart | Fault::RestartEmpty | Fault::RestartFromSnapshot | Fault::Replace => {
-            return restart(&world, server, fault, duration).await;
+            restart(&world, server, fault, duration).await;
+            if plan.faults.contains(&Fault::NewClient) && !world.is_calm.get() && chance(0.3) {
+                run_new_program(&world).await;
+            }
+        }
+        Fault::SilentRestart => {
+            for client in world.clients.borrow().iter() {
+                network::with_link(*client, server, |link| link.silence());
+            }
+            restart(&world, server, Fault::RestartEmpty, duration).await;
+        }
+        Fault::Evict if plan.may_evict => {
+            world.safety.borrow_mut().has_lost_data = true;
+            world.losses.borrow_mut().add(Cause::Eviction);
+            servers::evict(&world, pick(&[0.3, 1.0]));
         }
         Fault::FlushAll => {
             world.servers().nodes[storage].redis.flush_count += 1;
-            replace_data(&world, storage, Data::new());
+            replace_data(&world, storage, Data::new(), |_| Cause::Excused(Excuse::Flush));
             world.servers().nodes[storage].report_changes(plan.hints);
         }
         Fault::FlushScripts => world.servers().nodes[storage].redis.scripts.clear(),
@@ -171,15 +209,39 @@ pub(crate) async fn inject(world: Rc<World>, fault: Fault) {
             step_clocks(&world, one, if is_forward { micros } else { -micros });
         }
         Fault::Failover => fail_over(&world, duration).await,
-        Fault::ForceRelease => {}
+        Fault::ForceRelease | Fault::Evict => {}
     }
     sleep_until(end).await;
+}
+
+/// Returns the excuse that a fault is during a grace period, the client that has it unless all do,
+/// and its end.
+fn obstacle(fault: Fault, client: Process, end: Time) -> Option<(Excuse, Option<Process>, Time)> {
+    Some(match fault {
+        Fault::PauseClient => (Excuse::PausedHolder, Some(client), end),
+        Fault::CutLink | Fault::HangingConnect | Fault::DelayReplies => {
+            (Excuse::CutOffHolder, Some(client), end)
+        }
+        // The client must replace a connection that was already silent when the server returned.
+        Fault::BlackHole | Fault::DelayRequests => (Excuse::CutOffHolder, Some(client), now()),
+        Fault::FreezeServer => (Excuse::CutOffHolder, None, end),
+        Fault::DenyCommand => (Excuse::DeniedCommand, None, end),
+        Fault::OutOfMemory => (Excuse::FullMemory, None, end),
+        _ => return None,
+    })
+}
+
+/// Starts a program, which makes some calls and then closes its client.
+async fn run_new_program(world: &Rc<World>) {
+    let program = Program::start(world);
+    world.clients.borrow_mut().push(program.process);
+    program.run(Work::random(world)).await;
 }
 
 /// Steps the clock of one server, or of all.
 pub(crate) fn step_clocks(world: &World, server: Option<usize>, micros: i64) {
     if micros > 0 {
-        drop(Amnesty::begin(world, None));
+        world.losses.borrow_mut().add(Cause::Excused(Excuse::ClockJump));
     }
     safety::observe_clocks(world);
     world.safety.borrow_mut().had_slow_clock |= micros < 0;
@@ -203,7 +265,7 @@ pub(crate) async fn restart(world: &Rc<World>, server: usize, fault: Fault, down
         let age = random(|random| random.usize(..max_age));
         let snapshot = snapshots.into_iter().nth_back(age);
         let data = snapshot.filter(|_| fault != Fault::RestartEmpty).unwrap_or_default();
-        replace_data(world, server, data);
+        replace_data(world, server, data, Cause::NewRun);
     }
     trace!(world, "s{server} starts");
     servers::start(world, server);
@@ -214,15 +276,18 @@ pub(crate) async fn restart(world: &Rc<World>, server: usize, fault: Fault, down
 }
 
 /// Makes a server lose data. Only a quorum survives that, while one of its servers has a status.
-fn replace_data(world: &World, server: usize, data: Data) {
+fn replace_data(world: &World, server: usize, data: Data, cause: fn(Data) -> Cause) {
     world.safety.borrow_mut().has_lost_data = true;
     let mut servers = world.servers();
     let node = &mut servers.nodes[server];
     node.remove_expired_keys();
-    node.lost_states.push(std::mem::replace(&mut node.redis.data, data));
+    let lost = std::mem::replace(&mut node.redis.data, data);
+    node.lost_states.push(lost.clone());
     servers.replicate(server, world.plan.round_trip);
-    if !servers.nodes.iter().any(|node| node.has_status()) {
-        drop(Amnesty::begin(world, None));
+    if world.plan.topology != Topology::Quorum {
+        world.losses.borrow_mut().add(cause(lost));
+    } else if !servers.nodes.iter().any(|node| node.has_status()) {
+        world.losses.borrow_mut().add(Cause::Excused(Excuse::EmptyQuorum));
     }
 }
 
@@ -237,12 +302,19 @@ async fn fail_over(world: &Rc<World>, lag: Duration) {
         return;
     }
     let old = world.servers().primary;
-    let amnesty = (!world.plan.waits_for_replica).then(|| Amnesty::begin(world, None));
-    world.safety.borrow_mut().has_lost_data |= amnesty.is_some();
+    let may_lose = !world.plan.waits_for_replica;
+    let begin_loss = |cause| may_lose.then(|| LossGuard::begin(world, cause, None));
+    let data = world.servers().nodes[old].redis.data.clone();
+    let new_run = begin_loss(Cause::NewRun(data));
+    world.safety.borrow_mut().has_lost_data |= may_lose;
     trace!(world, "s{} is promoted", 1 - old);
     world.servers().promote_replica();
-    if chance(0.5) {
-        let (world, downtime) = (world.clone(), up_to(Duration::from_secs(10)));
+    let downtime = chance(0.5).then(|| up_to(Duration::from_secs(10)));
+    // An old primary that returns before all sentinels have switched is writable too.
+    let is_writable = downtime.is_none_or(|downtime| downtime < Duration::from_millis(3_101));
+    let writable = is_writable.then(|| begin_loss(Cause::Excused(Excuse::WritablePrimary)));
+    if let Some(downtime) = downtime {
+        let world = world.clone();
         let crash = async move { restart(&world, old, Fault::Restart, downtime).await };
         drop(Process::default().spawn(crash));
     }
@@ -254,7 +326,7 @@ async fn fail_over(world: &Rc<World>, lag: Duration) {
     }
     // A client trusts a reply of the sentinels for 100 ms.
     sleep(Duration::from_millis(101)).await;
-    drop(amnesty);
+    drop((new_run, writable));
     // Sentinel demotes the old primary after about ten seconds, and closes its connections.
     sleep(Duration::from_secs(10)).await;
     world.servers().attach_replica();

@@ -214,9 +214,15 @@ impl History {
             node.remove_expired_keys();
             node.lost_states.clear();
             let eternal = node.redis.data.iter().filter(|(_, entry)| entry.expiry.is_none());
-            // A server has one key for its status in a quorum, and one for its run.
-            let is_per_server = |key: &str| key.ends_with("~fl1:m") || key.ends_with("~fl1:r");
-            let eternal = Vec::from_iter(eternal.filter(|(key, _)| !is_per_server(key)));
+            // A server has one key for its status in a quorum, and one for its run. If it evicts,
+            // each name has a slot with deadlines.
+            let is_bounded = |key: &str, members: usize| {
+                key.ends_with("~fl1:m")
+                    || key.ends_with("~fl1:r")
+                    || key.contains("~fl1:d:") && world.plan.may_evict && members <= 2
+            };
+            let eternal =
+                Vec::from_iter(eternal.filter(|(key, it)| !is_bounded(key, it.members.len())));
             // A script that may not set an expiry stops halfway.
             let is_excused = world.plan.faults.contains(&Fault::DenyCommand);
             assert!(

@@ -9,16 +9,17 @@
 //! features and faults. Two to four programs then make random calls in these phases:
 //!
 //! 1. A storm of faults:
-//!    - links: cuts, resets, late requests, late and lost replies, lost pushes
+//!    - links: cuts, resets, late requests, late and lost replies, lost pushes, connects that hang
 //!    - hints at a loss, in two of five histories and in all phases: lost, repeated and invented ones
-//!    - clients: pauses, crashes, clocks that drift
-//!    - servers: freezes, failovers, restarts with all, old or no data, `FLUSHALL`, full memory,
-//!      missing permissions, clocks that drift or jump
+//!    - clients: pauses, crashes, late starts, clocks that drift
+//!    - servers: freezes, failovers, restarts with all, old or no data, hosts that die in silence,
+//!      `FLUSHALL`, full memory, evictions, missing permissions, clocks that drift or jump
 //! 2. Up to 40 idle days, in which clocks may be set back and a quorum may restart.
 //! 3. A calm, in which one client or one spare server may fail. The first three phases may repeat.
 //! 4. Outages that lose no data, one at a time.
 //! 5. Scenarios and travelling leases. Seeds with crowds that take turns test those turns instead.
-//! 6. Restarts and failovers that lose data, one at a time, except in a quorum.
+//! 6. Events that lose data, one at a time, except in a quorum: restarts, also behind a proxy,
+//!    failovers, addresses that move, deletions and evictions. Clients start and stop meanwhile.
 //!
 //! # The checks
 //!
@@ -29,40 +30,45 @@
 //! | `liveness` | in a calm: no failure, a full ttl, prompt handovers in order |
 //! | `outages` | a short outage or a slow server loses no lease, and fails no call |
 //! | `scenarios` | short timeouts, dead and slow waiters, a majority that forgets a lease |
-//! | `restarts` | no second holder enters before the first was told and has stopped; a dead replica, a primary that is cut off, and deleted locks |
+//! | `restarts` | no second holder enters before the first was told and has stopped, also with permits and cooldowns; a dead replica, a primary that is cut off, and deleted locks |
 //! | `travel` | at most one resume succeeds |
 //! | `turns` | the limits of a turn, the wait of a lone caller, no hidden and no false loss |
 //! | `history` | no call hangs, no lock is left, and an idle client sends nothing |
 //!
-//! The checks make the same exceptions as the guarantees. After lost data, a clock that jumps
-//! forward or a `force_release`, calls and turns that have begun may overlap for one ttl. A quorum
-//! gets no such exception while one server has data, and transactions never get one.
+//! The checks make the same exceptions as the guarantees. Lost data, a clock that jumps forward or a
+//! `force_release` may end a lease early, but a second holder also needs an [`Excuse`], and a report
+//! counts each use of one. Lost data is no excuse for a quorum while one server has data, and
+//! transactions never get an excuse.
 //!
 //! An outage's length includes twelve round trips for a new connection. A call must succeed if the
 //! outage ends 1 s before its timeout, or 3 s if a connection stays silent. With Sentinel and a ttl
 //! below a second, a cut lasts until TCP has recovered. A release may report an unknown outcome if
 //! the outage was long enough to end the next holder's lease.
 //!
-//! After a restart or a failover, an acquire may also wait for its client's grace period of 1.5 s,
+//! After a restart or a failover, an acquire may also wait for the grace period of 1.5 s,
 //! and later callers may pass it meanwhile.
 
+use std::collections::BTreeMap;
 use std::hash::Hasher;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 use std::time::Duration;
 
+pub use self::losses::Excuse;
 use self::plan::Plan;
 pub use self::plan::Topology;
 use self::redis::Redis;
 pub use self::world::Mode;
 use self::world::{World, trace};
 
+mod address;
 mod database;
 mod executor;
 mod faults;
 mod history;
 mod host;
 mod liveness;
+mod losses;
 mod network;
 mod outages;
 mod plan;
@@ -89,6 +95,8 @@ pub struct Report {
     pub commits: u64,
     /// The number of requests that the servers ran.
     pub requests: u64,
+    /// The number of second holders that each excuse has allowed.
+    pub excuses: BTreeMap<Excuse, u64>,
     /// A hash of the time and the reply of each request.
     pub fingerprint: u64,
     /// In [`Mode::Record`], each request with the state of its server before the request.
@@ -124,6 +132,7 @@ fn run_in_world<F: Future<Output = ()> + 'static>(
             grants: grants as u64,
             commits: world.database.commits.get(),
             requests: world.servers().request_count,
+            excuses: world.losses.take().uses,
             fingerprint: world.fingerprint.borrow().finish(),
             recording: world.recording.take(),
         }

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::thread;
 use std::time::Instant;
 
-use fencelock_sim::{Mode, Topology, simulate};
+use fencelock_sim::{Excuse, Mode, Topology, simulate};
 
 /// With the system's allocator, a third of the time goes to `malloc` and `free`.
 #[global_allocator]
@@ -21,6 +21,7 @@ struct Totals {
     requests: u64,
     grants: u64,
     commits: u64,
+    excuses: BTreeMap<Excuse, u64>,
 }
 
 fn main() -> ExitCode {
@@ -53,6 +54,9 @@ fn main() -> ExitCode {
                     totals.requests += report.requests;
                     totals.grants += report.grants;
                     totals.commits += report.commits;
+                    for (excuse, uses) in report.excuses {
+                        *totals.excuses.entry(excuse).or_default() += uses;
+                    }
                 }
                 Err(failure) => {
                     println!("{failure}");
@@ -70,8 +74,13 @@ fn main() -> ExitCode {
     println!("FROM={first} SEEDS={count}: {:.0?} on {threads} threads\n", start.elapsed());
     println!("| Servers | Seeds | Outages | Requests | Leases | Transactions |");
     println!("|---|--:|--:|--:|--:|--:|");
-    for (topology, Totals { seeds, outages, requests, grants, commits }) in totals {
+    for (topology, Totals { seeds, outages, requests, grants, commits, .. }) in &totals {
         println!("| {topology:?} | {seeds} | {outages} | {requests} | {grants} | {commits} |");
+    }
+    println!("\n| Excuse for a second holder | Uses |\n|---|--:|");
+    for excuse in Excuse::ALL {
+        let uses: u64 = totals.values().filter_map(|totals| totals.excuses.get(&excuse)).sum();
+        println!("| {excuse:?} | {uses} |");
     }
     finish(failures)
 }

@@ -36,6 +36,8 @@ pub(crate) struct Link {
     /// The additional time that the server needs for each reply.
     lag: Duration,
     cut_until: Time,
+    /// An attempt to connect that begins before this time never ends.
+    swallows_until: Time,
     connections: Vec<Connection>,
 }
 
@@ -84,14 +86,21 @@ pub(crate) fn stop_listening(server: usize) {
     NETWORK.with_borrow_mut(|network| network.listeners.remove(&server));
 }
 
+/// Returns the function that accepts the connections of the server with this index.
+pub(crate) fn listener(server: usize) -> Option<Rc<dyn Fn(Socket)>> {
+    NETWORK.with_borrow(|network| network.listeners.get(&server).cloned())
+}
+
 /// Connects the current process to the server with this index.
 pub(crate) async fn connect(server: usize) -> io::Result<Socket> {
     let client = Process::current();
     let (delay, cut_until) = with_link(client, server, |link| (link.delay, link.cut_until));
+    if now() < with_link(client, server, |link| link.swallows_until) {
+        return std::future::pending().await;
+    }
     sleep_until(cut_until).await;
     sleep(delay + up_to(delay)).await;
-    let accept = NETWORK.with_borrow(|network| network.listeners.get(&server).cloned());
-    let accept = accept.ok_or(io::ErrorKind::ConnectionRefused)?;
+    let accept = listener(server).ok_or(io::ErrorKind::ConnectionRefused)?;
     let new_pipe = || Pipe(Arc::new(Mutex::new(PipeState { delay, ..PipeState::default() })));
     let connection = Connection { requests: new_pipe(), replies: new_pipe() };
     with_link(client, server, |link| {
@@ -111,6 +120,7 @@ pub(crate) fn with_link<T>(client: Process, server: usize, work: impl FnOnce(&mu
             delay: if chance(0.4) { *max_delay / 20 } else { *max_delay },
             lag: Duration::ZERO,
             cut_until: Time::ZERO,
+            swallows_until: Time::ZERO,
             connections: Vec::new(),
         });
         link.connections.retain(|connection| !connection.replies.is_closed());
@@ -135,6 +145,16 @@ impl Link {
     pub(crate) fn set_lag(&mut self, lag: Duration) {
         self.lag = lag;
         self.connections.iter().for_each(|connection| connection.replies.state().lag = lag);
+    }
+
+    /// Makes the open connections lose all data until TCP gives them up. New connections work.
+    pub(crate) fn silence(&mut self) {
+        self.connections.iter().for_each(|it| it.lose_all_and_close_at(now() + TCP_TIMEOUT));
+    }
+
+    /// Makes each attempt to connect hang forever if it begins before `time`.
+    pub(crate) fn swallow_connects_until(&mut self, time: Time) {
+        self.swallows_until = self.swallows_until.max(time);
     }
 
     /// Holds back all data and all new connections until `time`.

@@ -71,6 +71,8 @@ pub(crate) struct Plan {
     /// True if the sentinels allow `SENTINEL MASTER`.
     pub(crate) has_sentinel_state: bool,
     pub(crate) hints: Hints,
+    /// True if the servers have a `maxmemory`, and the policy `volatile-lru`.
+    pub(crate) may_evict: bool,
     pub(crate) clients: usize,
     pub(crate) names: &'static [&'static str],
     /// The shortest ttl. Most other times are fractions or multiples of it.
@@ -138,6 +140,7 @@ impl Plan {
                 2 | 3 => Hints::Unreliable,
                 _ => Hints::Rejected,
             },
+            may_evict: topology != Topology::Quorum && seed % 7 >= 5,
             clients: pick(&[2, 3, 3, 4]),
             names: &NAMES[..pick(&[1, 1, 2, 3])],
             ttl,

@@ -23,8 +23,6 @@ const MAX_CLOCK_SKEW: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub(crate) struct Safety {
     watched: Vec<Watched>,
-    /// The name and the end of each [`Amnesty`]. An amnesty without a name covers all names.
-    amnesties: Vec<(Option<&'static str>, Time)>,
     pub(crate) has_lost_data: bool,
     /// True if a server's clock was set back, or was too far from that of another server.
     pub(crate) had_slow_clock: bool,
@@ -38,47 +36,10 @@ struct Watched {
     compared_at: u64,
 }
 
-/// A time in which a documented cause can end a lease early: lost data, a clock that jumps forward,
-/// or `force_release`. Each call that begins before its end is exempt from exclusion for one ttl,
-/// and so are the later callers of its turn, because a turn only reports a loss.
-///
-/// Transactions get no amnesty; see `database.rs`.
-pub(crate) struct Amnesty<'a>(&'a World, usize);
-
-impl<'a> Amnesty<'a> {
-    pub(crate) fn begin(world: &'a World, name: Option<&'static str>) -> Self {
-        let amnesties = &mut world.safety.borrow_mut().amnesties;
-        amnesties.push((name, Time::MAX));
-        Amnesty(world, amnesties.len() - 1)
-    }
-}
-
-impl Drop for Amnesty<'_> {
-    fn drop(&mut self) {
-        trace!(self.0, "calls that began until now have an amnesty");
-        self.0.safety.borrow_mut().amnesties[self.1].1 = now();
-    }
-}
-
 impl Safety {
     /// Returns true if the documented exception to rising tokens applies.
     pub(crate) fn may_tokens_fall(&self) -> bool {
         self.has_lost_data && self.had_slow_clock
-    }
-
-    fn has_amnesty(&self, call: &Call) -> bool {
-        self.amnesties.iter().any(|(name, end)| {
-            name.is_none_or(|name| call.names.contains(&name))
-                && call.turn_began <= *end
-                && now().saturating_sub(*end) <= call.longest_ttl.mul_f64(1.02)
-        })
-    }
-
-    /// Returns true if one fault may have taken a grant of `call` before `rival` got the lock, and a
-    /// later one may have brought it back. That grant then returns last, with the earlier token.
-    fn may_have_revived(&self, call: &Call, rival: &Call) -> bool {
-        self.amnesties.iter().any(|(_, end)| (call.began..=rival.returned).contains(end))
-            && self.amnesties.iter().any(|(name, end)| name.is_none() && rival.returned < *end)
     }
 }
 
@@ -114,19 +75,16 @@ pub(crate) fn on_grant(world: &World, id: usize, lease: &Rc<Lease>) {
     drop(call);
     let turn_began = turn_start(&world.calls.borrow(), &world.calls.borrow()[id]);
     world.call(id).turn_began = turn_began;
-    let was_binding = lease.is_held() && !world.safety.borrow().has_amnesty(&world.call(id));
+    let was_binding = lease.is_held() && !world.losses.borrow().may_have_ended(&world.call(id));
     world.call(id).was_binding = was_binding;
     observe_clocks(world);
     check_replica_has(world, id, lease);
     let (calls, mut safety) = (world.calls.borrow(), world.safety.borrow_mut());
     safety.watched.push(Watched { call: id, has_ended: false, compared_at: 0 });
     let new = &calls[id];
-    let is_binding = |call: &Call| !remaining(call).is_zero() && !safety.has_amnesty(call);
+    new.names.iter().for_each(|name| check_exclusion(world, &calls, name));
+    let losses = world.losses.borrow();
     for (name, token) in new.names.iter().zip(&new.tokens) {
-        let holders = calls.iter().filter(|call| call.names.contains(name) && is_binding(call));
-        let (ids, limits): (Vec<_>, Vec<_>) = holders.map(|call| (call.id, call.limit)).unzip();
-        let fits = limits.iter().all(|limit| ids.len() <= *limit as usize);
-        assert!(fits, "exclusion: calls {ids:?} hold {name:?}, with the limits {limits:?}");
         for old in calls.iter().filter(|call| call.id != id) {
             let Some((_, old_token)) = old.names.iter().zip(&old.tokens).find(|(n, _)| *n == name)
             else {
@@ -135,10 +93,10 @@ pub(crate) fn on_grant(world: &World, id: usize, lease: &Rc<Lease>) {
             // Leases that share a lock can return in another order than the server granted them.
             let is_exclusive = old.was_binding && new.was_binding && old.limit.min(new.limit) == 1;
             // The tokens of a lost turn are lower than those of the next holder (G3).
-            let is_in_lost_turn = safety.has_amnesty(new) && old.tag != new.tag;
+            let is_in_lost_turn = losses.may_have_ended(new) && old.tag != new.tag;
             let began = if is_in_lost_turn { new.turn_began } else { new.began };
             let is_earlier =
-                old.returned < began || is_exclusive && !safety.may_have_revived(new, old);
+                old.returned < began || is_exclusive && !losses.may_have_revived(new, old);
             // Even a slow clock passes each token in the end.
             let margin = now() - new.began + 3 * MAX_CLOCK_SKEW;
             let is_passed =
@@ -152,9 +110,29 @@ pub(crate) fn on_grant(world: &World, id: usize, lease: &Rc<Lease>) {
     }
 }
 
-/// Checks that a new lease has waited for the replica, or for 3 s of its silence. Exclusion doesn't
-/// show this for `replicas=auto`, where a failover has an amnesty because it can still lose a
-/// renewal.
+/// Checks that the holders of a name fit their limits, apart from those that have an excuse.
+fn check_exclusion(world: &World, calls: &[Call], name: &str) {
+    let holds = |call: &&Call| call.names.contains(&name) && !remaining(call).is_zero();
+    let (mut holders, mut losses) =
+        (Vec::from_iter(calls.iter().filter(holds)), world.losses.borrow_mut());
+    while holders.iter().any(|call| holders.len() > call.limit as usize) {
+        let excuses = holders
+            .iter()
+            .zip(0..)
+            .filter_map(|(call, index)| Some((losses.excuse(call, name)?, index)));
+        let Some((excuse, index)) = excuses.min() else {
+            let (ids, limits): (Vec<_>, Vec<_>) =
+                holders.iter().map(|it| (it.id, it.limit)).unzip();
+            panic!("exclusion: calls {ids:?} hold {name:?}, with the limits {limits:?}");
+        };
+        trace!(world, "#{} has a rival, with the excuse {excuse:?}", holders[index].id);
+        holders.remove(index);
+        *losses.uses.entry(excuse).or_default() += 1;
+    }
+}
+
+/// Checks that a new lease has waited for the replica, or for 3 s of its silence. Exclusion rarely
+/// shows this, because a holder restores a grant that the replica has missed.
 fn check_replica_has(world: &World, id: usize, lease: &Lease) {
     let is_awaited = world.plan.waits_for_replica || world.plan.has_auto_replicas;
     if is_awaited && let Some(arrival) = world.servers().grants_replicated_at.get(&lease.owner()) {
@@ -183,7 +161,7 @@ pub(crate) fn check_leases(world: &World) {
             let end = call.returned + call.process.to_true_duration(max_hold);
             assert!(deadline <= end + ROUNDING, "deadline: #{id} outlasts its max_hold");
         }
-        if !world.safety.borrow().has_amnesty(&call) {
+        if !world.losses.borrow().may_have_ended(&call) {
             for name in &call.names {
                 let expiry = expiry_on_servers(world, name, &call.tag);
                 assert!(
@@ -208,9 +186,9 @@ pub(crate) async fn release(world: &World, id: usize, lease: &Lease) -> fenceloc
         })
     };
     let was_stored = world.servers().nodes.iter().any(|node| has_grant(&node.redis.data));
-    let (began, had_amnesty) = (now(), world.safety.borrow().has_amnesty(&world.call(id)));
+    let (began, may_have_ended) = (now(), world.losses.borrow().may_have_ended(&world.call(id)));
     let result = lease.release().await;
-    let (call, safety) = (world.call(id), world.safety.borrow());
+    let call = world.call(id);
     let has = |fault| world.plan.faults.contains(&fault);
     match &result {
         Ok(()) => {
@@ -222,8 +200,8 @@ pub(crate) async fn release(world: &World, id: usize, lease: &Lease) -> fenceloc
             assert!(was_stored || is_excused, "hidden loss: #{id} released a lost grant");
         }
         Err(error) if error.kind() == ErrorKind::Lost => {
-            let may_be_lost = had_amnesty
-                || safety.has_amnesty(&call)
+            let may_be_lost = may_have_ended
+                || world.losses.borrow().may_have_ended(&call)
                 || now() + ROUNDING >= call.deadline
                 || world.plan.topology == Topology::Quorum
                     && !world.is_calm.get()
@@ -262,7 +240,7 @@ fn expiry_on_servers(world: &World, name: &str, tag: &str) -> Time {
 }
 
 /// Returns the expiry of the lease whose owner value ends with `tag`, in milliseconds.
-fn stored_expiry(data: &Data, name: &str, tag: &str) -> Option<i64> {
+pub(crate) fn stored_expiry(data: &Data, name: &str, tag: &str) -> Option<i64> {
     let (_, lock) = data.iter().find(|(key, _)| key.strip_prefix("fencelock:") == Some(name))?;
     if !lock.text.starts_with("fl1:limit:") {
         return lock.expiry.filter(|_| lock.text.ends_with(tag));

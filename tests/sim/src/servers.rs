@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::io::AsyncReadExt;
@@ -11,9 +12,9 @@ use crate::executor::{Process, Time, chance, now, sleep_until, up_to};
 use crate::host::EPOCH;
 use crate::network::{self, Pipe, Socket};
 use crate::plan::{Drift, Plan, Topology, random_clock_rate};
-use crate::redis::{Data, Frame, Redis};
+use crate::redis::{Data, Entry, Frame, Redis};
 use crate::tracking::{Hints, Tracking};
-use crate::world::World;
+use crate::world::{World, trace};
 
 /// The time after which `replicas=auto` stops waiting for a silent replica, on the fastest clock.
 const SILENCE: Duration = Duration::from_millis(2_985);
@@ -124,7 +125,7 @@ impl Servers {
     /// Creates servers that aren't running yet.
     pub(crate) fn new(plan: &Plan) -> Self {
         let new_node = |_| Node {
-            redis: Redis::default(),
+            redis: Redis::new(plan.may_evict),
             process: Process::new(1.0),
             clock_rate: if plan.drift == Drift::All { random_clock_rate() } else { 1.0 },
             clock_offset: (EPOCH + up_to(plan.clock_skew)).as_micros() as i64,
@@ -280,13 +281,26 @@ pub(crate) fn listen_in_silence(index: usize) {
     network::listen(index, Rc::new(move |socket| sockets.borrow_mut().push(socket)));
 }
 
+/// Makes the primary evict each key that has an expiry with this probability.
+pub(crate) fn evict(world: &World, probability: f64) {
+    let servers = &mut *world.servers();
+    let node = &mut servers.nodes[servers.primary];
+    node.remove_expired_keys();
+    let is_evicted = |_: &_, entry: &mut Arc<Entry>| entry.expiry.is_some() && chance(probability);
+    let keys = Vec::from_iter(node.redis.data.extract_if(.., is_evicted).map(|(key, _)| key));
+    trace!(world, "s{} evicts {keys:?}", servers.primary);
+    node.redis.evicted_keys += keys.len();
+    node.report_changes(world.plan.hints);
+    servers.replicate(servers.primary, world.plan.round_trip);
+}
+
 /// Starts a new run of a server, with the data that it has.
 pub(crate) fn start(world: &Rc<World>, index: usize) {
     let process = Process::new(1.0);
     let node = &mut world.servers().nodes[index];
     node.redis = node.redis.restarted(process.0 as u64, node.read_clock());
     (node.process, node.unreachable_since) = (process, None);
-    node.subscribers.clear();
+    // The subscribers stay, because a proxy subscribes again. All others have lost their connections.
     node.tracking = Tracking::default();
     let world = world.clone();
     let accept = move |socket| drop(process.spawn(serve(world.clone(), index, socket)));
@@ -298,17 +312,28 @@ async fn serve(world: Rc<World>, index: usize, mut socket: Socket) {
     let mut buffer = Vec::with_capacity(1024);
     let mut replicated_at = Time::ZERO;
     while socket.read_buf(&mut buffer).await.is_ok_and(|count| count > 0) {
-        while let Some(Frame::Array(frames)) = Frame::take(&mut buffer) {
-            let request: Vec<_> = frames.into_iter().filter_map(Frame::into_text).collect();
-            let reply = if request[0] == "WAIT" {
-                wait(&world, index, &request, replicated_at).await
-            } else {
-                execute(&world, index, &request, &socket.outgoing, &mut replicated_at)
-            };
-            world.on_request(index, &request, &reply);
+        while let Some(request) = Frame::take_request(&mut buffer) {
+            let reply = reply(&world, index, &request, &socket.outgoing, &mut replicated_at).await;
             socket.outgoing.send(reply.encode());
         }
     }
+}
+
+/// Runs one request of a connection whose last write reaches the replica at `replicated_at`.
+pub(crate) async fn reply(
+    world: &World,
+    index: usize,
+    request: &[String],
+    connection: &Pipe,
+    replicated_at: &mut Time,
+) -> Frame {
+    let reply = if request[0] == "WAIT" {
+        wait(world, index, request, *replicated_at).await
+    } else {
+        execute(world, index, request, connection, replicated_at)
+    };
+    world.on_request(index, request, &reply);
+    reply
 }
 
 /// Runs `WAIT` for a connection whose last write reaches the replica at `replicated_at`.

@@ -10,9 +10,9 @@ use tokio::sync::{mpsc, oneshot};
 use crate::executor::{Process, Time, cancel_after, chance, now, pick, sleep, sleep_until, up_to};
 use crate::faults::Fault;
 use crate::host::TIMER_RESOLUTION;
+use crate::losses::{Cause, Excuse, LossGuard};
 use crate::outages::{self, RETRY_LIMIT};
 use crate::plan::{Drift, Feature, Topology, random_clock_rate};
-use crate::safety::Amnesty;
 use crate::world::{World, trace};
 use crate::{database, safety};
 
@@ -49,7 +49,7 @@ pub(crate) struct Call {
     /// The last deadline of the lease, in true time.
     pub(crate) deadline: Time,
     pub(crate) was_lost: bool,
-    /// True if the lease was held and had no amnesty when the acquire returned.
+    /// True if the lease was held, and no loss could have ended it, when the acquire returned.
     pub(crate) was_binding: bool,
     pub(crate) requests: u32,
 }
@@ -136,8 +136,8 @@ impl Program {
     }
 }
 
-pub(crate) async fn connect(world: &World, lazy: bool) -> Option<Client> {
-    let mut options = ClientOptions::new().lazy(lazy);
+pub(crate) fn client_options(world: &World) -> ClientOptions {
+    let mut options = ClientOptions::new();
     if world.plan.topology == Topology::Quorum {
         options = options.longest_ttl(world.plan.longest_ttl());
     } else if world.plan.waits_for_replica {
@@ -147,8 +147,12 @@ pub(crate) async fn connect(world: &World, lazy: bool) -> Option<Client> {
     } else if world.plan.topology == Topology::Sentinel && !world.plan.has_auto_replicas {
         options = options.replicas(0);
     }
+    options
+}
+
+pub(crate) async fn connect(world: &World, lazy: bool) -> Option<Client> {
     let began = now();
-    let client = Client::connect_with(&world.plan.url(), options).await;
+    let client = Client::connect_with(&world.plan.url(), client_options(world).lazy(lazy)).await;
     let took = now() - began;
     trace!(world, "{:?} has connected, lazy: {lazy}", Process::current());
     assert!(!world.is_calm.get() || took <= world.plan.prompt(), "liveness: connect took {took:?}");
@@ -192,7 +196,7 @@ async fn run_thread(world: Rc<World>, client: Client, work: Work) {
         let is_storm = !world.is_calm.get() && !work.has_outages;
         if is_storm && plan.faults.contains(&Fault::ForceRelease) && chance(0.1) {
             let name = pick(plan.names);
-            let _amnesty = Amnesty::begin(&world, Some(name));
+            let _loss = LossGuard::begin(&world, Cause::Excused(Excuse::ForceRelease), Some(name));
             let result = if chance(0.5) {
                 client.force_release(name).await
             } else {

@@ -7,6 +7,7 @@ use tokio::sync::Notify;
 
 use crate::database::Database;
 use crate::executor::{Process, Time, now};
+use crate::losses::Losses;
 use crate::outages::{GRACE_PERIOD, Outage};
 use crate::plan::Plan;
 use crate::redis::{Frame, Redis};
@@ -45,6 +46,7 @@ pub(crate) struct World {
     /// All acquires so far.
     pub(crate) calls: RefCell<Vec<Call>>,
     pub(crate) safety: RefCell<Safety>,
+    pub(crate) losses: RefCell<Losses>,
     /// True while fencelock has to work without errors and delays.
     pub(crate) is_calm: Cell<bool>,
     /// The outages so far. They only happen in the last phase with random calls.
@@ -72,6 +74,7 @@ impl World {
             clients: RefCell::default(),
             calls: RefCell::default(),
             safety: RefCell::default(),
+            losses: RefCell::default(),
             is_calm: Cell::new(true),
             outages: RefCell::default(),
             grace_periods: RefCell::default(),
@@ -105,6 +108,10 @@ impl World {
         safety::on_request(self, request);
         if request[0] == "EVAL" && request[1].contains("master_replid2") {
             self.run_named_at.set(now());
+            let servers = self.servers();
+            if server == servers.primary {
+                self.losses.borrow_mut().observe_run(&servers.nodes[server].redis.data);
+            }
         } else if matches!(reply, Frame::Array(words) if *words == [Frame::Text("later".into())]) {
             let end = self.run_named_at.get() + self.plan.round_trip + GRACE_PERIOD;
             self.grace_periods.borrow_mut().push((now(), end));

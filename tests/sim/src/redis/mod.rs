@@ -40,7 +40,7 @@ pub struct Redis {
     pub denied_command: Option<&'static str>,
     pub(crate) is_replica: bool,
     /// True if the server has a `maxmemory`, and the policy `volatile-lru`.
-    pub(crate) may_evict: bool,
+    may_evict: bool,
     pub(crate) evicted_keys: usize,
     run_id: u64,
     /// The replication id from before a promotion, or 0.
@@ -55,6 +55,10 @@ pub struct Redis {
 }
 
 impl Redis {
+    pub(crate) fn new(may_evict: bool) -> Self {
+        Redis { may_evict, ..Redis::default() }
+    }
+
     /// Returns the next run of this server, with the same data, role and settings.
     pub(crate) fn restarted(&self, run_id: u64, now: i64) -> Self {
         let (data, is_replica, may_evict) = (self.data.clone(), self.is_replica, self.may_evict);

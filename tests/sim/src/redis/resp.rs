@@ -72,6 +72,12 @@ impl Frame {
         Some(frame)
     }
 
+    /// Removes the first request from `buffer`, and returns its words.
+    pub(crate) fn take_request(buffer: &mut Vec<u8>) -> Option<Vec<String>> {
+        let Frame::Array(frames) = Frame::take(buffer)? else { return None };
+        Some(frames.into_iter().filter_map(Frame::into_text).collect())
+    }
+
     fn parse(input: &mut &str) -> Option<Frame> {
         let (line, rest) = input.split_once('\n')?;
         *input = rest;

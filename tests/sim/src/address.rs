@@ -1,0 +1,61 @@
+//! An address in front of the servers, such as a DNS name, a load balancer or a proxy.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use tokio::io::AsyncReadExt;
+
+use crate::executor::{Process, Time, chance, sleep};
+use crate::network::{self, Socket};
+use crate::redis::Frame;
+use crate::servers;
+use crate::world::World;
+
+/// The address's index in the network. No server has it.
+const INDEX: usize = 9;
+/// The time between two attempts of the proxy to reach its server.
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Sends new connections to `server`, and leaves the open ones alone. Returns the address's URL.
+pub(crate) fn point_at(server: usize) -> String {
+    let forward = move |socket| {
+        if let Some(accept) = network::listener(server) {
+            accept(socket);
+        }
+    };
+    network::listen(INDEX, Rc::new(forward));
+    format!("redis://s{INDEX}/")
+}
+
+/// Starts a proxy whose connections outlive the primary's run. Returns its URL.
+///
+/// The proxy shows in one of two ways: it has another port than Redis, or it rejects `CLIENT`.
+pub(crate) fn open_proxy(world: &Rc<World>) -> String {
+    let (world, has_own_port) = (world.clone(), chance(0.5));
+    let accept =
+        move |socket| drop(Process::default().spawn(relay(world.clone(), socket, has_own_port)));
+    network::listen(INDEX, Rc::new(accept));
+    format!("redis://s{INDEX}:{}/", if has_own_port { 7000 } else { 6379 })
+}
+
+/// Passes the requests of one connection on, and holds them back while the primary is away.
+async fn relay(world: Rc<World>, mut socket: Socket, allows_client: bool) {
+    let (mut buffer, mut replicated_at) = (Vec::new(), Time::ZERO);
+    let primary = world.servers().primary;
+    while socket.read_buf(&mut buffer).await.is_ok_and(|count| count > 0) {
+        while let Some(request) = Frame::take_request(&mut buffer) {
+            let reply = match request[0].as_str() {
+                "PING" => Frame::Status("PONG".into()),
+                "CLIENT" if !allows_client => Frame::Error("ERR unknown command 'CLIENT'".into()),
+                _ => {
+                    while !world.servers().nodes[primary].is_running() {
+                        sleep(RETRY_INTERVAL).await;
+                    }
+                    servers::reply(&world, primary, &request, &socket.outgoing, &mut replicated_at)
+                        .await
+                }
+            };
+            socket.outgoing.send(reply.encode());
+        }
+    }
+}
