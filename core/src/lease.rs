@@ -113,6 +113,13 @@ impl Lease {
         self.0.report_held()
     }
 
+    /// Waits until the lease has ended, for a binding whose program can no longer release it. After a
+    /// loss, a restored key runs out first, because the work may still be running.
+    #[doc(hidden)]
+    pub async fn run_out(&self) {
+        self.0.run_out().await;
+    }
+
     /// Returns true if the lease was lost. After a successful release, it returns false.
     pub fn is_lost(&self) -> bool {
         !self.0.client.is_forked() && self.0.leases.find_lost().is_some()

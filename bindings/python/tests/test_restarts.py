@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import gc
 import sqlite3
 from typing import Any
 
@@ -129,10 +130,25 @@ def test_g4_a_hold_that_held_has_left_inside_a_block_runs_out(own_redis: RedisSe
 
 
 @pytest.mark.slow
-def test_g4_an_owner_that_acquires_again_outlasts_its_restored_key(own_redis: RedisServer) -> None:
+@pytest.mark.parametrize("kind", ["lock", "rlock"])
+def test_g4_an_owner_that_acquires_again_outlasts_its_restored_key(
+    own_redis: RedisServer, kind: str
+) -> None:
     with fencelock.connect(own_redis.url) as client:
-        lock = client.rlock("a", ttl=TTL)
+        lock = getattr(client, kind)("a", ttl=TTL)
         lease = lock.acquire()
         own_redis.restart()
         assert lease.lost.wait(HANG_TIMEOUT)
         lock.acquire(timeout=TTL + 2).release()
+
+
+@pytest.mark.slow
+def test_g1_the_key_of_a_collected_lease_is_restored_and_then_runs_out(
+    own_redis: RedisServer,
+) -> None:
+    with fencelock.connect(own_redis.url) as client:
+        client.lock("a", ttl=6).acquire()
+        gc.collect()
+        own_redis.restart()
+        assert client.lock("a").try_acquire() is None
+        assert_free_within(own_redis, 8)

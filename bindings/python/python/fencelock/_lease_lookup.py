@@ -52,6 +52,13 @@ class LeaseLookup:
         record.leases[self.name] = [*kept, lease]
         return lease
 
+    def let_go_of_lost(self, owner: object) -> None:
+        """Lets the owner's restored key run out, because its next acquire would wait forever."""
+        record = self._records.get(owner)
+        if record and self._limit == 1:
+            for lease in record.leases.get(self.name, ()):
+                lease._report_not_held()
+
     def unreleased(self, owner: object) -> list[Lease]:
         """Returns the leases that the owner has yet to release, oldest first."""
         if isinstance(owner, UnknownOwner):

@@ -293,7 +293,7 @@ impl Lease {
     /// Returns the warning, which recommends `block`, unless the process is exiting.
     pub fn keep(&self, block: &str) -> Option<String> {
         let lease = self.is_held().then(|| self.clone().delivered())?;
-        start(async move { Ok(lease.ended().await) }, |_| ()).ok()?;
+        start(async move { Ok(lease.run_out().await) }, |_| ()).ok()?;
         (!is_exiting()).then(|| self.forgotten_warning(block))
     }
 }

@@ -138,9 +138,11 @@ impl RedisInner {
 
     fn build_inspect_call(&self, name: &Name) -> (Cmd, u16) {
         let keys = self.prefix.keys(name);
-        let mut call = scripts::INSPECT.call(4);
+        let deadlines =
+            self.runs.may_need_deadlines().then(|| self.prefix.deadlines_key(keys.slot));
+        let mut call = scripts::INSPECT.call(4 + usize::from(deadlines.is_some()));
         call.arg(&keys.lock).arg(keys.queue()).arg(keys.record()).arg(keys.leases());
-        call.arg(MAX_VALUE_BYTES).arg(MAX_INSPECTED_ENTRIES);
+        call.arg(deadlines).arg(MAX_VALUE_BYTES).arg(MAX_INSPECTED_ENTRIES);
         (call, keys.slot)
     }
 }

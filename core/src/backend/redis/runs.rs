@@ -107,7 +107,7 @@ impl Runs {
     /// Returns the command that asks a server for its run, and stores the start if it's the first.
     pub(super) fn question(&self, run_key: &str, is_handshake: bool) -> Cmd {
         let mode = match is_handshake || self.known().is_empty() {
-            _ if self.backend.strong_count() == 0 => "read",
+            _ if self.is_for_quorum() => "read",
             true => "first",
             false => "later",
         };
@@ -142,7 +142,8 @@ impl Runs {
             // The address may have moved to a server that has run for long.
             Some(_) => Run::new(number, Duration::ZERO, Instant::now()),
         };
-        let needs_deadlines = answer.as_ref().is_some_and(|it| it.needs_deadlines);
+        let needs_deadlines =
+            !self.is_for_quorum() && answer.as_ref().is_some_and(|it| it.needs_deadlines);
         let new_primary = || {
             answer.iter().for_each(remember_start);
             Arc::new(Primary { run, answer, ..Primary::default() })
@@ -165,10 +166,10 @@ impl Runs {
     /// Returns true if the scripts keep deadlines on the server with this `run_id`.
     pub(super) fn keeps_deadlines(&self, run_id: &str) -> bool {
         let is_match = |name: &String| !run_id.is_empty() && name.starts_with(run_id);
-        self.backend.strong_count() > 0
-            && self.known().iter().any(|(name, it)| is_match(name) && it.needs_deadlines())
+        self.known().iter().any(|(name, it)| is_match(name) && it.needs_deadlines())
     }
 
+    /// Returns true if the scripts keep deadlines on any server that this client has used.
     pub(super) fn may_need_deadlines(&self) -> bool {
         self.known().values().any(|primary| primary.needs_deadlines())
     }
@@ -182,6 +183,10 @@ impl Runs {
                 search(backend, &key).await;
             }
         });
+    }
+
+    fn is_for_quorum(&self) -> bool {
+        self.backend.strong_count() == 0
     }
 
     fn known(&self) -> MutexGuard<'_, BTreeMap<String, Arc<Primary>>> {

@@ -43,12 +43,14 @@ local reply = run_script()
 -- A lease of another client only gets a deadline from that client, because an older build would
 -- release its lease and leave the deadline. Before Redis 7, time passes during a script.
 local after, left = redis.call('GET', KEYS[1]), redis.call('PTTL', KEYS[1])
-if after ~= before or math.abs(left - left_before) > 2 then
+local is_callers = after and string.sub(after, ID_START, ID_END) == caller_id
+-- The claim of a short lease doesn't move the expiry of its reservation.
+if after ~= before or math.abs(left - left_before) > 2 or is_callers and deadline <= clock_ms then
   redis.call('ZREMRANGEBYSCORE', DEADLINES, '0', clock_ms)
   redis.call('ZREM', DEADLINES, KEYS[1], string.sub(before or '', ID_START, ID_END), caller_id)
   if after == EVICTED or is_group(after) then
     redis.call('ZADD', DEADLINES, clock_ms + left, KEYS[1])
-  elseif after and string.sub(after, ID_START, ID_END) == caller_id then
+  elseif is_callers then
     redis.call('ZADD', DEADLINES, clock_ms + left, KEYS[1], clock_ms + left, caller_id)
   end
 end

@@ -2,7 +2,8 @@
 -- has changed hands since the client read that value, this does nothing.
 -- With a token, it ends the lease that has this token instead, but never a cooldown.
 -- KEYS: those of common.lua, and the tombstones, which keep restore.lua from bringing a lease back.
---   They are owner ids, and outlast their leases, whose ends in ms are the scores.
+--   They are owner ids, and outlast their leases, whose ends in ms are the scores. The member 'all'
+--   stands for the unknown holders of an evicted lock, and its score is the time of the release.
 -- ARGV: 1 the holder's value, or '' with a token, 2 channel prefix, 3 token, if any
 -- Returns 1, or 0 if the lease no longer exists.
 local value, token, holder = ARGV[1], tonumber(ARGV[3]), redis.call('GET', LOCK)
@@ -39,10 +40,12 @@ else
 end
 -- The token record isn't marked as released, so the holder's own release will report a loss.
 local client = parse_owner(value)
-if client then
+if client or value == EVICTED or value == DELETED then
   redis.call('ZREMRANGEBYSCORE', KEYS[5], '0', now_ms() - RECORD_TTL)
-  redis.call('ZADD', KEYS[5], now_ms() + left, owner_id(value))
+  redis.call('ZADD', KEYS[5], now_ms() + (client and left or 0), client and owner_id(value) or 'all')
   redis.call('PEXPIRE', KEYS[5], math.max(left + RECORD_TTL, redis.call('PTTL', KEYS[5])))
+end
+if client then
   publish(client, 'lost ' .. value)
 end
 if min_limit then

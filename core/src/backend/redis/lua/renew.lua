@@ -17,8 +17,9 @@ local function ended()
   if type(reply) == 'table' and string.find(reply.err, 'READONLY') then
     redis.call('SETRANGE', KEYS[2], '0', '')
   end
-  -- A record that began after the lease's grant counts all earlier tokens as lost.
-  return (is_unseen or tonumber(lost) > token) and FORGOTTEN or 0
+  -- After a flush, another shared lease may have begun a new record, which counts all earlier tokens
+  -- as lost. A later loss looks the same, so restore.lua looks for a tombstone.
+  return (is_unseen or KEYS[3] and tonumber(lost) > token) and FORGOTTEN or 0
 end
 
 if holder == ARGV[1] then

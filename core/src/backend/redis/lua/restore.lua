@@ -23,6 +23,7 @@ local is_inherited = record.token and record.token < run_start
 -- the owner id, and that means that a DEL or the release has come before this request.
 dequeue(lease)
 local has_tombstone = redis.call('ZSCORE', KEYS[5], id)
+  or tonumber(redis.call('ZSCORE', KEYS[5], 'all') or 0) >= math.floor(token / 1000)
   or not wants_cooldown and redis.call('ZSCORE', QUEUE, id)
 local was_deleted = not holder and own_score and is_live(own_score)
 local has_successor = limit == 1 and is_inherited and record.token > token

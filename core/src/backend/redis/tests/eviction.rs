@@ -136,3 +136,33 @@ async fn only_a_server_that_can_evict_locks_and_spares_other_keys_pays_for_deadl
         assert_eq!(fixture.all_keys().len(), 2, "{policy}");
     }
 }
+
+#[tokio::test]
+#[ignore = "needs a server: make test-core"]
+async fn g1_a_short_lease_gets_its_deadline_with_the_claim() {
+    let mut fixture = Fixture::evicting().await;
+    // The claim window is this waiter's whole ttl, so a quick claim hardly moves the expiry.
+    let (holder, next) = (fixture.lease(1).await, waiter("n", ms(6_000)));
+    expect_queued(fixture.enqueue(&next).await);
+    fixture.end(&holder).await;
+    let () = fixture.command(&["PEXPIRE", &keys("n").lock, "30000"]);
+    expect_granted(fixture.poll(&next).await);
+    fixture.evict(&[&keys("n").lock]);
+    assert!(fixture.is_busy(1).await);
+}
+
+#[tokio::test]
+#[ignore = "needs a server: make test-core"]
+async fn g6_an_evicted_lock_is_shown_and_a_forced_release_ends_it_for_good() {
+    let KeyNames { lock, record, leases, .. } = keys("n");
+    for limit in [1, 2] {
+        let mut fixture = Fixture::evicting().await;
+        let lease = fixture.lease(limit).await;
+        fixture.evict(&[&lock, &record, &leases]);
+        let info = fixture.redis.inspect(&lease.waiter.name).await.unwrap();
+        assert_just_below(info.holders[0].ttl_left.unwrap().as_millis() as i64, TTL);
+        assert!(fixture.redis.force_release(&lease.waiter.name).await.unwrap());
+        assert_eq!(fixture.restore(&lease).await, RenewReply::Lost);
+        assert!(!fixture.is_busy(1).await);
+    }
+}

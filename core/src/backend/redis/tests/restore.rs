@@ -206,3 +206,15 @@ async fn g1_the_first_client_of_a_run_stores_its_start_for_all_others() {
     fixture.client().await;
     assert_eq!((fixture.get(RUN_KEY), fixture.pttl(RUN_KEY)), (Some(stored), -1));
 }
+
+#[tokio::test]
+#[ignore = "needs a server: make test-core"]
+async fn g6_a_deleted_lease_is_not_forgotten_although_later_leases_were_lost_too() {
+    let mut fixture = Fixture::new().await;
+    let lease = fixture.lease(1).await;
+    for _ in 0..2 {
+        fixture.expire_lock();
+        fixture.lease(1).await;
+    }
+    assert_eq!(fixture.renew_until_reply(&lease).await, RenewReply::Lost);
+}
