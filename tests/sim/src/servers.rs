@@ -99,6 +99,11 @@ impl Node {
 
     pub(crate) fn step_clock(&mut self, micros: i64) {
         self.remove_expired_keys();
+        // A clock that is set back would revive these deadlines, which the guarantees allow.
+        let now_ms = (self.redis.now / 1000) as f64;
+        self.redis.data.retain(|key, entry| {
+            !key.contains("~fl1:d:") || entry.members.iter().any(|(end, _)| now_ms < *end)
+        });
         self.clock_offset += micros;
     }
 
