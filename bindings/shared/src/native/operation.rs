@@ -293,7 +293,11 @@ impl Lease {
     /// Returns the warning, which recommends `block`, unless the process is exiting.
     pub fn keep(&self, block: &str) -> Option<String> {
         let lease = self.is_held().then(|| self.clone().delivered())?;
-        start(async move { Ok(lease.run_out().await) }, |_| ()).ok()?;
+        let run_out = async move {
+            lease.run_out().await;
+            Ok(())
+        };
+        start(run_out, |_| ()).ok()?;
         (!is_exiting()).then(|| self.forgotten_warning(block))
     }
 }

@@ -173,7 +173,8 @@ impl Server {
         };
         let Some(known) = primary.answer.as_ref().filter(|it| !self.is_direct(connection, it))
         else {
-            return Ok(drop(connection.send_probe(&cmd("PING")).await?));
+            connection.send_probe(&cmd("PING")).await?;
+            return Ok(());
         };
         let reply = connection.send_probe(&Runs::plain_question(key.as_bytes())).await?;
         if Answer::parse(&reply).is_none_or(|answer| answer.name != known.name) {
