@@ -39,6 +39,11 @@ impl Run {
         self.number
     }
 
+    /// Returns true if this run and the one with that number are both known, and differ.
+    fn differs_from(self, number: u32) -> bool {
+        number != self.number && number != 0 && self.number != 0
+    }
+
     /// Returns the rest of the grace period.
     pub(crate) fn grace_left(self, now: Instant) -> Duration {
         now.until(self.grace_end)
@@ -75,14 +80,15 @@ impl GrantHistory {
         self.is_forgotten.load(Ordering::Acquire)
     }
 
-    /// Returns the meaning of this run's reply to a renewal.
-    pub(crate) fn judge_renewal(&self, reply: RenewReply, run: Run) -> RenewReply {
+    /// Returns the meaning of this run's reply to a renewal. The renewal may have overtaken a restore,
+    /// so `last` is the result of [`confirmed_by`](Self::confirmed_by) from before it was sent.
+    pub(crate) fn judge_renewal(&self, reply: RenewReply, run: Run, last: u32) -> RenewReply {
         match reply {
             RenewReply::Renewed(_) => {
                 self.confirm(run);
                 if self.is_forgotten() { RenewReply::Kept } else { reply }
             }
-            _ if self.is_new_to(run) => RenewReply::Forgotten,
+            _ if run.differs_from(last) => RenewReply::Forgotten,
             _ => reply,
         }
     }
@@ -106,8 +112,7 @@ impl GrantHistory {
 
     /// Returns true if another run than this one was the last to confirm the grant.
     pub(crate) fn is_new_to(&self, run: Run) -> bool {
-        let last = self.confirmed_by();
-        last != run.number && last != 0 && run.number != 0
+        run.differs_from(self.confirmed_by())
     }
 
     /// Returns the replication offset from which on a replica has this grant.

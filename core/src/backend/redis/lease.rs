@@ -257,12 +257,13 @@ impl RedisInner {
             }
             _ => self.follows_sentinels().then_some(ReplicaWait::NoFailover),
         };
+        let last_runs = Vec::from_iter(leases.iter().map(|it| it.waiter.history.confirmed_by()));
         let replies = self.send_all(self.runner(&scripts::RENEW, replica_wait), &batch).await;
-        let judge = |(lease, reply): (&Renewal, Result<ScriptReply, RequestError>)| {
+        let judge = |((lease, last), reply): ((&Renewal, _), Result<ScriptReply, RequestError>)| {
             let reply = reply.map_err(|error| self.translate_write_error(&error))?;
             let renewed = replies::parse_renew_reply(&reply.value)
                 .ok_or_else(|| self.server.unexpected_reply_error("a renewal"))?;
-            let renewed = lease.waiter.history.judge_renewal(renewed, reply.run);
+            let renewed = lease.waiter.history.judge_renewal(renewed, reply.run, last);
             match reply.acknowledged {
                 // A primary may restart empty just before a replica with the lease replaces it.
                 Err(RequestError::Failover(Risk::FailingOver))
@@ -273,7 +274,7 @@ impl RedisInner {
                 result => result.map(|()| renewed).map_err(|it| self.server.translate_error(&it)),
             }
         };
-        leases.iter().zip(replies).map(judge).collect()
+        leases.iter().zip(last_runs).zip(replies).map(judge).collect()
     }
 
     /// Restores leases, or the cooldowns of released leases whose runs have ended.

@@ -19,6 +19,18 @@ fn granted_by(run: Run) -> GrantHistory {
     history
 }
 
+fn judge_renewal(history: &GrantHistory, reply: RenewReply, run: Run) -> RenewReply {
+    history.judge_renewal(reply, run, history.confirmed_by())
+}
+
+#[test]
+fn g1_a_renewal_from_before_a_restore_does_not_end_the_restored_lease() {
+    let history = granted_by(run(1));
+    let last = history.confirmed_by();
+    history.judge_restore(RENEWED, run(2));
+    assert_eq!(history.judge_renewal(RenewReply::Lost, run(2), last), RenewReply::Forgotten);
+}
+
 #[test]
 fn g1_the_grace_period_counts_from_the_start_of_its_run() {
     let left =
@@ -38,7 +50,7 @@ fn g1_a_restored_lease_belongs_to_the_run_that_has_stored_it() {
         let history = granted_by(run(1));
         history.forget();
         assert_eq!(history.judge_restore(reply, run(2)), meaning);
-        assert_eq!(history.judge_renewal(Lost, run(2)), next);
+        assert_eq!(judge_renewal(&history, Lost, run(2)), next);
     }
 }
 
@@ -52,15 +64,15 @@ fn g1_a_lease_is_only_forgotten_if_both_runs_are_known_and_differ() {
         (one, unknown, RenewReply::Lost),
         (unknown, two, RenewReply::Lost),
     ] {
-        assert_eq!(granted_by(granted).judge_renewal(RenewReply::Lost, asked), expected);
+        assert_eq!(judge_renewal(&granted_by(granted), RenewReply::Lost, asked), expected);
     }
 }
 
 #[test]
 fn g1_a_lease_that_has_survived_a_restart_belongs_to_the_new_run() {
     let (history, later) = (granted_by(run(1)), run(2));
-    assert_eq!(history.judge_renewal(RENEWED, later), RENEWED);
-    assert_eq!(history.judge_renewal(RenewReply::Lost, later), RenewReply::Lost);
+    assert_eq!(judge_renewal(&history, RENEWED, later), RENEWED);
+    assert_eq!(judge_renewal(&history, RenewReply::Lost, later), RenewReply::Lost);
 }
 
 #[test]
@@ -68,7 +80,7 @@ fn g6_a_restored_key_makes_no_renewal_and_no_release_succeed() {
     let history = granted_by(run(1));
     assert_eq!(history.judge_release(ReleaseReply::Released, run(1)), ReleaseReply::Released);
     history.forget();
-    assert_eq!(history.judge_renewal(RENEWED, run(1)), RenewReply::Kept);
+    assert_eq!(judge_renewal(&history, RENEWED, run(1)), RenewReply::Kept);
     assert_eq!(history.judge_release(ReleaseReply::Released, run(1)), ReleaseReply::Lost);
 }
 
