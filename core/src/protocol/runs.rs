@@ -11,7 +11,7 @@
 //! NFS and Chubby have such a grace period too.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use crate::protocol::instant::Instant;
@@ -27,12 +27,20 @@ pub(crate) struct Run {
     /// Tells this run from the client's other runs. It is 0 if the server doesn't name its run.
     number: u32,
     grace_end: Instant,
+    /// The earliest time at which any client may have got a grant from this run.
+    opened_at: Instant,
 }
 
 impl Run {
     /// Returns a run whose grace period began `age` before `now`.
     pub(crate) fn new(number: u32, age: Duration, now: Instant) -> Self {
-        Run { number, grace_end: now.plus(GRACE_PERIOD.saturating_sub(age)) }
+        let opened_at = now.plus(GRACE_PERIOD).minus(age);
+        Run { number, grace_end: opened_at, opened_at }
+    }
+
+    /// Returns this run for a client that counts the grace period from its own arrival.
+    pub(crate) fn with_full_grace(self, now: Instant) -> Self {
+        Run { grace_end: now.plus(GRACE_PERIOD), ..self }
     }
 
     pub(crate) fn number(self) -> u32 {
@@ -56,6 +64,8 @@ pub(crate) struct GrantHistory {
     /// The number of the last run that had the grant.
     confirmed_by: AtomicU32,
     is_forgotten: AtomicBool,
+    /// The time of the first release that the confirming run has accepted, even if it didn't count.
+    released_at: OnceLock<Instant>,
     /// The first attempt that has waited for a replica, with its replication offset.
     first_write: Mutex<Option<(Run, Token, u64)>>,
 }
@@ -100,12 +110,23 @@ impl GrantHistory {
         RenewReply::Kept
     }
 
-    /// Returns the meaning of this run's reply to a release.
-    pub(crate) fn judge_release(&self, reply: ReleaseReply, run: Run) -> ReleaseReply {
+    /// Returns the meaning of this run's reply to a release that was `sent` at that time.
+    pub(crate) fn judge_release(
+        &self,
+        reply: ReleaseReply,
+        run: Run,
+        sent: Instant,
+    ) -> ReleaseReply {
+        if reply == ReleaseReply::Released && !self.is_new_to(run) {
+            self.released_at.get_or_init(|| sent);
+        }
+        let has_ended_in_time = self.released_at.get().is_some_and(|at| *at < run.opened_at);
         match reply {
             _ if self.is_forgotten() => ReleaseReply::Lost,
-            // This run may have granted the later lease without ever having this one.
-            ReleaseReply::Superseded if self.is_new_to(run) => ReleaseReply::Unknown,
+            // This run may have granted the later lease during the work, without ever having this one.
+            ReleaseReply::Superseded if self.is_new_to(run) && !has_ended_in_time => {
+                ReleaseReply::Unknown
+            }
             _ => reply,
         }
     }

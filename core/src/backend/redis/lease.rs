@@ -178,8 +178,12 @@ impl RedisInner {
             call.arg(whole_millis(cooldown).max(1));
         }
         let replica_wait = self.follows_sentinels().then_some(ReplicaWait::NoFailover);
+        let sent = Instant::now();
         let reply = self.send(self.runner(&scripts::RELEASE, replica_wait), &call, slot).await?;
         replies::unreached_waiters(&reply.value).for_each(|owner| self.subscription.wake(owner));
+        let outcome = replies::parse_release_reply(&reply.value)
+            .ok_or_else(|| self.server.unexpected_reply_error("a release"))?;
+        let verdict = waiter.history.judge_release(outcome, reply.run, sent);
         match reply.acknowledged {
             Ok(()) => {}
             // Most lost replicas have only restarted, so the caller doesn't wait.
@@ -188,8 +192,6 @@ impl RedisInner {
             }
             Err(error) => return Err(self.server.translate_error(&error)),
         }
-        let outcome = replies::parse_release_reply(&reply.value)
-            .ok_or_else(|| self.server.unexpected_reply_error("a release"))?;
         // The work has run, so it also needs its cooldown if a new run has lacked the lease.
         let (is_stored, history) = (outcome == ReleaseReply::Released, &waiter.history);
         if let Some(lease) = cooling.filter(|_| is_stored || history.is_new_to(reply.run)) {
@@ -200,7 +202,7 @@ impl RedisInner {
                 self.restore_cooldowns();
             }
         }
-        Ok(history.judge_release(outcome, reply.run))
+        Ok(verdict)
     }
 
     pub(super) async fn release_batch(&self, leases: &[(Arc<LockRequest>, Token)]) -> Result<bool> {

@@ -140,7 +140,9 @@ impl Runs {
                 Run::new(number, answer.age, Instant::now())
             }
             // The address may have moved to a server that has run for long.
-            Some(_) => Run::new(number, Duration::ZERO, Instant::now()),
+            Some(answer) => {
+                Run::new(number, answer.age, Instant::now()).with_full_grace(Instant::now())
+            }
         };
         let needs_deadlines =
             !self.is_for_quorum() && answer.as_ref().is_some_and(|it| it.needs_deadlines);

@@ -78,15 +78,18 @@ fn g1_a_lease_that_has_survived_a_restart_belongs_to_the_new_run() {
 #[test]
 fn g6_a_restored_key_makes_no_renewal_and_no_release_succeed() {
     let history = granted_by(run(1));
-    assert_eq!(history.judge_release(ReleaseReply::Released, run(1)), ReleaseReply::Released);
+    assert_eq!(
+        history.judge_release(ReleaseReply::Released, run(1), at(0)),
+        ReleaseReply::Released
+    );
     history.forget();
     assert_eq!(judge_renewal(&history, RENEWED, run(1)), RenewReply::Kept);
-    assert_eq!(history.judge_release(ReleaseReply::Released, run(1)), ReleaseReply::Lost);
+    assert_eq!(history.judge_release(ReleaseReply::Released, run(1), at(0)), ReleaseReply::Lost);
 }
 
 #[test]
 fn g6_only_the_run_of_a_grant_knows_that_a_later_lease_has_followed_it() {
-    let judge = |reply, number| granted_by(run(1)).judge_release(reply, run(number));
+    let judge = |reply, number| granted_by(run(1)).judge_release(reply, run(number), at(0));
     assert_eq!(judge(ReleaseReply::Superseded, 1), ReleaseReply::Superseded);
     assert_eq!(judge(ReleaseReply::Superseded, 2), ReleaseReply::Unknown);
     assert_eq!(judge(ReleaseReply::Released, 2), ReleaseReply::Released);
@@ -99,4 +102,19 @@ fn g1_a_retry_waits_for_the_first_write_of_the_same_grant_on_the_same_run() {
     assert_eq!(history.first_offset(run(1), token(7), 200), 100);
     assert_eq!(history.first_offset(run(1), token(8), 300), 300);
     assert_eq!(history.first_offset(run(2), token(8), 400), 400);
+}
+
+#[test]
+fn g6_a_repeated_release_hides_no_overlap_if_the_first_came_before_the_new_run_s_first_grant() {
+    use ReleaseReply::*;
+    // The run is 500 ms old when the client finds it at 2 s.
+    let new = Run::new(2, Duration::from_millis(500), at(2_000)).with_full_grace(at(2_000));
+    assert_eq!(new.grace_left(at(2_000)), GRACE_PERIOD);
+    for (first, sent, expected) in
+        [(Released, 2_999, Superseded), (Released, 3_000, Unknown), (Lost, 0, Unknown)]
+    {
+        let history = granted_by(run(1));
+        history.judge_release(first, run(1), at(sent));
+        assert_eq!(history.judge_release(Superseded, new, at(4_000)), expected);
+    }
 }

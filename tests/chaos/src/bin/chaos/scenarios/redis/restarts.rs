@@ -201,6 +201,10 @@ impl Contest {
             let stopped = Instant::now();
             match lease.release().await {
                 Err(error) if error.kind() != ErrorKind::Lost => Err(error),
+                Err(error) if event == Event::PlannedFailover => {
+                    eprintln!("a planned failover has cost a lease: {error}");
+                    Ok((stopped, true))
+                }
                 released => Ok((stopped, released.is_err())),
             }
         };
