@@ -13,7 +13,7 @@ class Event(NamedTuple):
     time: float
     kind: str
     name: str
-    pid: int
+    worker: int
     error: str = ""
 
 
@@ -42,7 +42,7 @@ def find_blocks(events: list[Event]) -> list[Block]:
     blocks = []
     running: dict[tuple[int, str], Block] = {}
     for event in sorted(events):
-        thread = event.pid, event.name
+        thread = event.worker, event.name
         if event.kind == "enter":
             running[thread] = Block(event.name, event.time)
             blocks.append(running[thread])

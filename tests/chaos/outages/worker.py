@@ -1,4 +1,4 @@
-"""A worker of the table of outages. CuratorWorker.java does the same with Curator.
+"""A worker of the table of outages. OutageWorker.java does the same in Java.
 
 usage: worker.py LIBRARY URL
 
@@ -21,12 +21,11 @@ import time
 import uuid
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from typing import Any
 from urllib.parse import urlsplit
 
 import fencelock
-import pymongo
-import redis
 
 TTL = 30
 WORK = 0.3
@@ -44,18 +43,23 @@ class DocumentLostError(Exception):
     """The lock's document no longer names its holder."""
 
 
-def connect_fencelock(url: str) -> Acquire:
+def connect_fencelock(url: str, ends_block: bool = False) -> Acquire:
     logging.getLogger("fencelock").setLevel(logging.ERROR)
     client = fencelock.connect(url)
 
     def acquire(name: str, waits: bool) -> Release | None:
         lease = client.lock(name).acquire() if waits else client.lock(name).try_acquire()
-        return None if lease is None else lease.release
+        if lease is None:
+            return None
+        # In an outage, `release` waits, whereas the end of a block leaves it to the background.
+        return partial(lease.__exit__, None, None, None) if ends_block else lease.release
 
     return acquire
 
 
 def connect_redis_py(url: str) -> Acquire:
+    import redis
+
     parts = urlsplit(url)
     hosts = [("127.0.0.1", int(host.split(":")[1])) for host in parts.netloc.split(",")]
     if parts.scheme == "redis":
@@ -71,6 +75,8 @@ def connect_redis_py(url: str) -> Acquire:
 
 
 def connect_pymongo(url: str) -> Acquire:
+    import pymongo
+
     locks = pymongo.MongoClient[dict[str, Any]](url, w="majority").shop.locks
 
     def acquire(name: str, waits: bool) -> Release | None:
@@ -95,8 +101,10 @@ def connect_pymongo(url: str) -> Acquire:
     return acquire
 
 
-LIBRARIES = {
+# Each peer is imported late, so that fencelock's workers start quickly.
+LIBRARIES: dict[str, Callable[[str], Acquire]] = {
     "fencelock": connect_fencelock,
+    "fencelock-with": partial(connect_fencelock, ends_block=True),
     "redis-py": connect_redis_py,
     "findAndModify": connect_pymongo,
 }
@@ -104,6 +112,15 @@ LIBRARIES = {
 
 def report(kind: str, name: str, error: str = "") -> None:
     os.write(1, f"{time.time_ns() // 1000} {kind} {name} {error:.300}\n".encode())
+
+
+def connect_with_retries(library: str, url: str) -> Acquire:
+    while True:
+        try:
+            return LIBRARIES[library](url)
+        except fencelock.Unavailable as error:
+            report("failed", "connect", repr(error))
+            time.sleep(PAUSE_AFTER_ERROR)
 
 
 class Worker:
@@ -163,4 +180,4 @@ class Worker:
 
 
 if __name__ == "__main__":
-    Worker(LIBRARIES[sys.argv[1]](sys.argv[2])).run()
+    Worker(connect_with_retries(*sys.argv[1:])).run()
