@@ -35,8 +35,9 @@ public final class Callers {
             int callers = Integer.parseInt(request[2]);
             Semaphore mutex = new Semaphore(request[0].contains("mutex") ? 1 : callers, true);
             long workMs = Math.round(Double.parseDouble(request[3]) * 1e3);
+            long restMs = request[0].contains("rests") ? workMs : 0;
             double end = Double.parseDouble(request[4]);
-            List<?> calls = inThreads(callers, () -> repeat(client, request[1], mutex, workMs, end));
+            List<?> calls = inThreads(callers, () -> repeat(client, request[1], mutex, workMs, restMs, end));
             System.out.println("{\"calls\": " + calls + "}");
         }
         System.exit(0);
@@ -51,7 +52,7 @@ public final class Callers {
         return List.of();
     }
 
-    private static List<?> repeat(Client client, String name, Semaphore mutex, long workMs, double end)
+    private static List<?> repeat(Client client, String name, Semaphore mutex, long workMs, long restMs, double end)
             throws Exception {
         Thread.sleep(ThreadLocalRandom.current().nextInt(ARRIVAL_MS));
         List<List<Double>> calls = new ArrayList<>();
@@ -66,6 +67,9 @@ public final class Callers {
             held.close();
             mutex.release();
             calls.add(List.of(requested, entered, left, now()));
+            if (restMs > 0) {
+                Thread.sleep(restMs);
+            }
         }
         return calls;
     }
@@ -86,12 +90,14 @@ public final class Callers {
     private static Client connect(URI url) {
         if (url.getScheme().startsWith("redis")) {
             Config config = new Config();
-            String address = "redis://" + url.getAuthority();
             if (url.getScheme().equals("redis")) {
-                config.useSingleServer().setAddress(address);
+                config.useSingleServer().setAddress("redis://" + url.getAuthority());
             } else {
-                var sentinels = config.useSentinelServers().addSentinelAddress(address);
-                sentinels.setMasterName(url.getPath().substring(1)).setCheckSentinelsList(false);
+                var sentinels =
+                        config.useSentinelServers().setMasterName(url.getPath().substring(1));
+                for (String host : url.getAuthority().split(",")) {
+                    sentinels.addSentinelAddress("redis://" + host);
+                }
             }
             var redisson = Redisson.create(config);
             return name -> {

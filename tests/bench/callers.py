@@ -4,7 +4,8 @@ usage: callers.py URL
 
 A worker prints a line when it's ready. It then reads requests: [WAY, NAME, CALLERS, WORK, END].
 Each reply has the `calls`, as [requested, entered, left, returned]. All times are seconds of the
-system's monotonic clock. The callers arrive within 0.1 s, and begin no call after END.
+system's monotonic clock. The callers arrive within 0.1 s, and begin no call after END. If WAY has
+the word `rests`, they pause for as long as WORK after each call.
 """
 
 import asyncio
@@ -57,7 +58,9 @@ def any_lock(way: str, name: str) -> AbstractContextManager[object]:
     return new_lock(way, name)
 
 
-def in_threads(callers: int, end: float, call: Callable[[], tuple[float, float]]) -> list[Call]:
+def in_threads(
+    callers: int, end: float, call: Callable[[], tuple[float, float]], rest: float = 0
+) -> list[Call]:
     """Repeats a call, which returns the times at which it entered and left its block."""
 
     def repeat(_: int) -> list[Call]:
@@ -65,6 +68,8 @@ def in_threads(callers: int, end: float, call: Callable[[], tuple[float, float]]
         calls: list[Call] = []
         while (requested := now()) < end or not calls:
             calls.append((requested, *call(), now()))
+            if rest:
+                time.sleep(rest)
         return calls
 
     with ThreadPoolExecutor(callers) as threads:
@@ -107,7 +112,7 @@ def run(way: str, name: str, callers: int, work: float, end: float) -> object:
                 time.sleep(work)
             return entered, now()
 
-    return {"calls": in_threads(callers, end, call)}
+    return {"calls": in_threads(callers, end, call, work if "rests" in way else 0)}
 
 
 def serve(handle: Callable[[str, str, int, float, float], object]) -> None:

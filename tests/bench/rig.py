@@ -119,27 +119,39 @@ class Rig(ExitStack):
             primary.set("in sync", 1)
             primary.wait(1, 100)
 
-    def add_sentinel(self) -> str:
-        """Returns the URL of a new sentinel. It and the Redis that it names are behind links."""
+    def add_sentinels(self) -> str:
+        """Returns the URL of three new sentinels. They and their primary are behind links."""
+        primary = urlsplit(self.link("Redis")).port
+        sentinels = dict(self.start_sentinel() for _ in range(3))
+        for sentinel in sentinels.values():
+            sentinel.sentinel_monitor("bench", "127.0.0.1", primary, 2)
+        deadline = time.monotonic() + HANG
+        for sentinel in sentinels.values():
+            while (
+                not sentinel.sentinel_slaves("bench")
+                or len(sentinel.sentinel_sentinels("bench")) < 2
+            ):
+                assert time.monotonic() < deadline, "a sentinel doesn't find all members"
+                time.sleep(0.1)
+        return f"redis-sentinel://{','.join(f'127.0.0.1:{port}' for port in sentinels)}/bench"
+
+    def start_sentinel(self) -> tuple[int, Any]:
+        """Starts a sentinel behind a link, and returns the link's port and a direct client."""
         with socket.create_server(("127.0.0.1", 0)) as probe:
             port = probe.getsockname()[1]
-        primary = urlsplit(self.link("Redis")).port
         config = Path(self.enter_context(tempfile.TemporaryDirectory()), "sentinel.conf")
-        config.write_text(f"port {port}\nsentinel monitor bench 127.0.0.1 {primary} 1\n")
-        self.start(
-            "redis-server", config, "--sentinel", "--bind", "127.0.0.1", "--logfile", os.devnull
-        )
-        sentinel = self.enter_context(redis.Redis(port=port))
+        config.write_text(f"port {port}\nbind 127.0.0.1\nlogfile {os.devnull}\n")
+        self.start("redis-server", config, "--sentinel")
+        link = self.start(TARGET / "bench/link", port).receive()
+        sentinel: Any = self.enter_context(redis.Redis("127.0.0.1", port))
         deadline = time.monotonic() + HANG
         while True:
             with suppress(redis.ConnectionError):
-                if sentinel.execute_command("SENTINEL", "REPLICAS", "bench"):
-                    break
-            assert time.monotonic() < deadline, "the sentinel doesn't find the replica"
+                # Clients discover the announced address, which would otherwise bypass the link.
+                sentinel.execute_command("SENTINEL", "CONFIG", "SET", "announce-port", link)
+                return link, sentinel
+            assert time.monotonic() < deadline, "the sentinel doesn't start"
             time.sleep(0.1)
-        return (
-            f"redis-sentinel://127.0.0.1:{self.start(TARGET / 'bench/link', port).receive()}/bench"
-        )
 
     def describe(self) -> str:
         """Measures the link and the disk."""

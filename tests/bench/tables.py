@@ -26,6 +26,9 @@ CALLERS = 12
 WARM_UP = 0.4
 SECONDS = 1.5
 WORK = {"No work": 0.0, "5 ms of work": 0.005}
+# The seconds of work, and of rest between two calls. A loop without pauses could hide the cost of
+# asking the sentinels, because a client reuses their recent replies.
+PAUSES = {"In a loop": 0.0, "With 150 ms of work and of rest": 0.15}
 
 FENCELOCK = {"fencelock": "fencelock", "fair": "fencelock, `fair=True`"}
 PEERS = {
@@ -124,9 +127,13 @@ def rate(runs: list[Run]) -> float:
 
 
 def median_times[Key](rounds: dict[Key, list[Run]]) -> dict[Key, float]:
-    """Returns the seconds from a request to the end of its release."""
+    """Returns the seconds of an acquire and its release, without the work between them."""
+
+    def seconds(requested: float, entered: float, left: float, returned: float) -> float:
+        return entered - requested + returned - left
+
     return {
-        key: median(call[3] - call[0] for one in runs for call in one.calls)
+        key: median(seconds(*call) for one in runs for call in one.calls)
         for key, runs in rounds.items()
     }
 
@@ -335,7 +342,7 @@ def replicas(rig: Rig, rounds: int) -> Rows:
 
 def sentinel(rig: Rig, rounds: int) -> Rows:
     rig.add_replica()
-    url = rig.add_sentinel()
+    url = rig.add_sentinels()
     [peer] = rig.workers(1, "Callers.java", url)
     workers = {
         "fencelock": rig.workers(1, "callers.py", url)[0],
@@ -343,13 +350,16 @@ def sentinel(rig: Rig, rounds: int) -> Rows:
         "Redisson": peer,
     }
 
-    def run(title: str) -> Run:
-        return contend([workers[title]], title.partition(",")[0], 1, seconds=0.5, warm_up=0.1)
+    def run(key: tuple[float, str]) -> Run:
+        pause, title = key
+        way = f"{title.partition(',')[0]} rests"
+        return contend([workers[title]], way, 1, pause, 1.5 if pause else 0.5, warm_up=0.1)
 
-    times = median_times(in_rounds(list(workers), 3 * rounds, run))
-    yield ["A free lock under Sentinel", "Acquire and release", "Time, with Redisson as 1"]
-    for title, seconds in times.items():
-        yield [title, f"{seconds * 1e3:.2f} ms", f"{seconds / times['Redisson']:.2f}"]
+    times = median_times(in_rounds(list(product(PAUSES.values(), workers)), 3 * rounds, run))
+    yield ["A free lock under Sentinel", *workers]
+    for load, pause in PAUSES.items():
+        row, base = [times[pause, title] for title in workers], times[pause, "Redisson"]
+        yield [load, *(f"{seconds / base:.2f} ({seconds * 1e3:.2f} ms)" for seconds in row)]
 
 
 SECTIONS: dict[str, Callable[[Rig, int], Rows]] = {
