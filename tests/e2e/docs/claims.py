@@ -93,7 +93,13 @@ CLAIMS = [
         "Break a lock",
         "Break a lock",
     ),
-    Claim("core/docs/deploy.md", ["python"], "tests/e2e/docs/test_python_events.py", "deploy.md"),
+    *(
+        Claim("core/docs/deploy.md", ["python"], f"tests/e2e/docs/{test}", heading, heading)
+        for heading, test in [
+            ("Shut down, also in Kubernetes", "test_python_events.py"),
+            ("Redis in Kubernetes", "test_maintenance.py"),
+        ]
+    ),
     Claim(
         "core/docs/testing.md",
         ["python"],

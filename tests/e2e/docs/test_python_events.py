@@ -208,7 +208,7 @@ def test_g13_after_term_a_queue_worker_ends_and_loses_no_job(
     service: Service, server: Redis, state: str
 ) -> None:
     queue = f"{service.prefix}orders"
-    code = pages.code("core/docs/deploy.md", "python")
+    code = pages.code("core/docs/deploy.md", "python", "Shut down, also in Kubernetes")
     service.write("page.py", CONNECT, f"QUEUE = {queue!r}", WORKER, code)
     worker = service.python("page.py")
     service.wait_for("idle")
