@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use fencelock::Result;
 use fencelock::engine::EventLoop;
 use fencelock_shared::operation::{self, BoxedOperation};
-use fencelock_shared::{OpenClient, Output, Runtime, runtime};
+use fencelock_shared::{OpenClient, Output, Runtime};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use napi::bindgen_prelude::{Either6, Function, FunctionRef, Unknown};
@@ -120,9 +120,7 @@ impl CompletionQueue {
         drop(ended);
         let clients: Vec<_> = clients.iter().filter_map(Weak::upgrade).collect();
         if let Some(runtime) = Runtime::existing().filter(|_| !clients.is_empty()) {
-            let closing = join_all(clients.iter().map(|client| client.close_at_exit()));
-            let closing = async { tokio::time::timeout(runtime::CLOSE_TIMEOUT, closing).await };
-            let _ = runtime.block_on(closing);
+            runtime.run_exit_step(join_all(clients.iter().map(|client| client.close_at_exit())));
         }
     }
 

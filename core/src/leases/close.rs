@@ -12,10 +12,14 @@ use super::held_lease::HeldLease;
 use super::local_queues::RequestSlots;
 use super::release::clean_up;
 use crate::protocol::lease::{Event, State};
-use crate::runtime::clock::{Instant, timeout};
+use crate::protocol::timing::MAX_BACKOFF;
+use crate::runtime::clock::{Instant, sleep, timeout};
+use crate::runtime::exit::{self, MAX_FAILOVER_WAIT, Releaser};
 
 /// The maximum time that a close waits for pending releases.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(450);
+/// The time before each check for a failover. Most exits are over by then.
+const FAILOVER_CHECK_DELAY: Duration = Duration::from_millis(100);
 /// The maximum time that a close waits for the backend to disconnect.
 const DISCONNECT_TIMEOUT: Duration = Duration::from_millis(20);
 /// The most names that the warning about held leases lists.
@@ -66,13 +70,42 @@ impl ClientInner {
             self.held_leases().iter().for_each(|held| _ = held.handle(closed, Instant::now()));
         }
         clean_up(&self, self.registry.leases());
-        let _ = timeout(CLOSE_TIMEOUT, self.settled()).await;
+        match mode {
+            CloseMode::AtExit => self.settle_at_exit().await,
+            _ => drop(timeout(CLOSE_TIMEOUT, self.settled()).await),
+        }
         let held = self.held_leases();
         if mode != CloseMode::Plain || (held.is_empty() && self.is_settled()) {
             self.disconnect().await;
         } else if is_first {
             warn_about_held_leases(&held);
             self.engine.spawn(self.clone().disconnect_after_last_lease());
+        }
+    }
+
+    /// Waits for the pending work like a close. But while a failover holds a release up, this waits
+    /// for up to [`MAX_FAILOVER_WAIT`], because the lock would otherwise stay for its ttl.
+    pub(crate) async fn settle_at_exit(&self) {
+        let started = Instant::now();
+        let patience = async {
+            let (mut until, mut extension) = (started.plus(CLOSE_TIMEOUT), None);
+            while Instant::now() < until {
+                sleep(FAILOVER_CHECK_DELAY.min(Instant::now().until(until))).await;
+                let check = async {
+                    !self.releases.is_empty()
+                        && self.backend.is_failing_over().await.unwrap_or(false)
+                };
+                if timeout(Instant::now().until(until), check).await.unwrap_or(false) {
+                    extension.get_or_insert_with(exit::extend);
+                    // The new primary may come just after a release has failed.
+                    until = Instant::now().plus(MAX_BACKOFF + CLOSE_TIMEOUT);
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            () = self.settled() => {}
+            _ = timeout(MAX_FAILOVER_WAIT, patience) => {}
         }
     }
 
@@ -98,6 +131,12 @@ impl ClientInner {
     /// Returns the leases that are held, or that keep their locks after a loss.
     fn held_leases(&self) -> Vec<Arc<HeldLease>> {
         self.registry.leases().into_iter().filter(|held| held.state().has_lock()).collect()
+    }
+}
+
+impl Releaser for ClientInner {
+    fn on_thread_exit(self: Arc<Self>) {
+        self.engine.spawn(async move { self.settle_at_exit().await });
     }
 }
 

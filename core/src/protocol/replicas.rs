@@ -3,8 +3,8 @@
 //! - **A grant waits for one replica**, because a failover would otherwise lose it.
 //! - **A silent replica doesn't stop all locks.** The wait only guards against a primary that is cut
 //!   off, so after [`SILENCE`] the sentinels or the cluster can vouch for the primary instead.
-//! - **A primary that has just lost a replica may have been replaced.** In a planned failover, it
-//!   accepts writes for a second or two before the sentinels name its successor.
+//! - **A primary that lacks a replica may have been replaced.** In a planned failover, only one
+//!   sentinel knows that for a second or two. So the primary is in doubt until all have been heard.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::protocol::instant::Instant;
 
 /// The time without progress after which a replica counts as dead. A live one reports each second.
 const SILENCE: Duration = Duration::from_secs(3);
-/// The time for which a primary is in doubt after the number of its replicas has fallen.
+/// The longest time for which a primary is in doubt because it lacks a replica.
 pub(crate) const DOUBT: Duration = Duration::from_secs(3);
 /// The time for which a grant relies on the last report, instead of asking for another.
 const MAX_REPORT_AGE: Duration = Duration::from_millis(100);
@@ -30,6 +30,16 @@ pub(crate) struct Report {
 }
 
 /// The sentinels' opinion of a primary.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Opinion {
+    pub(crate) backing: Backing,
+    /// The number of replicas that the primary should have, if a sentinel tells it.
+    pub(crate) replicas: Option<usize>,
+    /// An instant at or after which each live sentinel has said that no failover runs.
+    pub(crate) calm_at: Option<Instant>,
+}
+
+/// The support that a primary has among the sentinels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Backing {
     /// At least half of the sentinels name the primary, and are in touch with it.
@@ -69,8 +79,12 @@ pub(crate) struct Questions {
 #[derive(Debug, Default)]
 pub(crate) struct ReplicaWatch {
     last: Report,
-    fresh_until: Instant,
-    doubt_until: Instant,
+    reported_at: Option<Instant>,
+    /// The last fall in the number of replicas that no verdict has seen, between these two reports.
+    fall: Option<(Instant, Instant)>,
+    /// The number of expected replicas that the primary lacked at the last verdict.
+    missing: usize,
+    doubt_since: Option<Instant>,
     /// The first report since which the replicas are behind, and have made no progress.
     behind_since: Option<Instant>,
     has_had_replica: bool,
@@ -83,7 +97,7 @@ pub(crate) struct ReplicaWatch {
 impl ReplicaWatch {
     pub(crate) fn observe(&mut self, report: Report, now: Instant) {
         if report.replicas < self.last.replicas {
-            self.doubt_until = now.plus(DOUBT);
+            self.fall = self.reported_at.map(|before| (before, now));
         }
         if report.acknowledged != self.last.acknowledged {
             self.observe_progress();
@@ -92,7 +106,7 @@ impl ReplicaWatch {
             self.behind_since.get_or_insert(now);
         }
         self.has_had_replica |= report.acknowledged > 0;
-        (self.last, self.fresh_until) = (report, now.plus(MAX_REPORT_AGE));
+        (self.last, self.reported_at) = (report, Some(now));
     }
 
     pub(crate) fn observe_progress(&mut self) {
@@ -106,7 +120,8 @@ impl ReplicaWatch {
     /// replica also shows that none was promoted, whereas several replicas must be counted.
     pub(crate) fn questions(&self, is_alone: bool, now: Instant) -> Questions {
         let wait = is_alone && !self.is_slow && self.last.acknowledged > 0;
-        let is_known = now < self.fresh_until && self.last.replicas == usize::from(wait);
+        let is_fresh = self.reported_at.is_some_and(|time| time.until(now) < MAX_REPORT_AGE);
+        let is_known = is_fresh && self.last.replicas == usize::from(wait);
         Questions { wait, report: !is_known }
     }
 
@@ -118,11 +133,17 @@ impl ReplicaWatch {
     ///
     /// A primary that this client has never seen with a replica needs no majority, because a
     /// failover often takes a sentinel's host along with the old primary.
-    pub(crate) fn judge(&self, write: Write, backing: Backing, now: Instant) -> Result<(), Risk> {
-        match (write, backing) {
+    pub(crate) fn judge(
+        &mut self,
+        write: Write,
+        opinion: Opinion,
+        now: Instant,
+    ) -> Result<(), Risk> {
+        self.update_doubt(opinion, now);
+        match (write, opinion.backing) {
             (_, Backing::Failover) => Err(Risk::FailingOver),
             (Write::Renewal, _) => Ok(()),
-            _ if now < self.doubt_until => Err(Risk::MayBeReplaced),
+            _ if self.doubt_since.is_some() => Err(Risk::MayBeReplaced),
             (Write::Grant { is_acknowledged: false }, Backing::Minority)
                 if self.has_had_replica =>
             {
@@ -130,6 +151,32 @@ impl ReplicaWatch {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Returns the start of the doubt, if the last verdict has found the primary in doubt.
+    pub(crate) fn doubt_since(&self) -> Option<Instant> {
+        self.doubt_since
+    }
+
+    /// Begins a doubt for each new lack of a replica, and ends it once the sentinels are calm.
+    ///
+    /// The replica may have left long ago if the previous report is old. That fall therefore only
+    /// counts if the sentinels don't tell how many replicas there should be.
+    fn update_doubt(&mut self, opinion: Opinion, now: Instant) {
+        if let Some((before, after)) = self.fall.take()
+            && (before.until(after) < DOUBT || opinion.replicas.is_none())
+        {
+            self.doubt_since = Some(after);
+        }
+        if let Some(expected) = opinion.replicas.filter(|_| self.reported_at.is_some()) {
+            let missing = expected.saturating_sub(self.last.replicas);
+            if missing > std::mem::replace(&mut self.missing, missing) {
+                self.doubt_since = Some(now);
+            }
+        }
+        let is_calm =
+            |since| opinion.backing != Backing::Failover && opinion.calm_at >= Some(since);
+        self.doubt_since.take_if(|since| is_calm(*since) || since.until(now) >= DOUBT);
     }
 }
 

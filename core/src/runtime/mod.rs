@@ -4,10 +4,10 @@
 
 pub(crate) mod clock;
 pub mod engine;
+pub(crate) mod exit;
 pub(crate) mod fork;
 #[cfg_attr(not(feature = "host"), allow(unreachable_pub))]
 pub mod host;
-mod pending_releases;
 #[cfg(any(not(target_os = "linux"), test))]
 mod polling_alarm;
 #[cfg(not(unix))]

@@ -43,7 +43,7 @@ MUTANTS = [
     ("simulated: under Sentinel, a grant doesn't wait for a replica by default", REDIS + "replica_mode.rs",
            "if has_failovers {", "if has_failovers && false {"),
     ("simulated: a primary that has just lost a replica isn't in doubt", CORE + "protocol/replicas.rs",
-           "self.doubt_until = now.plus(DOUBT);", "self.doubt_until = now;"),
+           "_ if self.doubt_since.is_some() =>", "_ if false =>"),
     ("simulated: a release on a primary in doubt isn't repeated", REDIS + "lease.rs",
            "spawn(self.clone().release_again(call, slot))", "spawn(async {})"),
     ("simulated: after a restart, a holder only asks at its next renewal", CORE + "protocol/lease.rs",

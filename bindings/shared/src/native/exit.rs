@@ -5,7 +5,9 @@
 //! signal that the host handles.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use fencelock::engine::ExitTimer;
 
 use crate::{panic, runtime, signals};
 
@@ -58,8 +60,8 @@ fn run_step(step: fn()) {
             step();
         });
         // The step may never end if another exit handler has torn down the TLS library.
-        let deadline = Instant::now() + 2 * runtime::CLOSE_TIMEOUT;
-        while thread.as_ref().is_ok_and(|it| !it.is_finished()) && Instant::now() < deadline {
+        let mut timer = ExitTimer::new(2 * runtime::CLOSE_TIMEOUT);
+        while thread.as_ref().is_ok_and(|it| !it.is_finished()) && !timer.left().is_zero() {
             std::thread::sleep(Duration::from_micros(200));
         }
         if let Some(thread) = thread.ok().filter(|thread| thread.is_finished()) {

@@ -213,7 +213,7 @@ where
 {
     loop {
         match request().await {
-            Err(RequestError::TimedOut(_) | RequestError::SentinelsDisagree) => {}
+            Err(RequestError::TimedOut(_) | RequestError::SentinelsDisagree(_)) => {}
             reply => return reply,
         }
     }

@@ -187,7 +187,7 @@ impl RedisInner {
         match reply.acknowledged {
             Ok(()) => {}
             // Most lost replicas have only restarted, so the caller doesn't wait.
-            Err(RequestError::Failover(Risk::MayBeReplaced)) => {
+            Err(RequestError::Failover(Risk::MayBeReplaced, _)) => {
                 spawn(self.clone().release_again(call, slot))
             }
             Err(error) => return Err(self.server.translate_error(&error)),
@@ -230,7 +230,9 @@ impl RedisInner {
     /// Repeats a release once the sentinels would have named a new primary.
     async fn release_again(self: Arc<Self>, call: Cmd, slot: u16) {
         sleep(DOUBT).await;
-        let request = self.send(self.runner(&scripts::RELEASE, None), &call, slot);
+        let send = || self.send(self.runner(&scripts::RELEASE, None), &call, slot);
+        // The first request may be the one that finds the old primary replaced.
+        let request = async { send().await.is_ok() || send().await.is_ok() };
         let _ = with_timeout(self.request_timeout, request).await;
     }
 
@@ -268,7 +270,7 @@ impl RedisInner {
             let renewed = lease.waiter.history.judge_renewal(renewed, reply.run, last);
             match reply.acknowledged {
                 // A primary may restart empty just before a replica with the lease replaces it.
-                Err(RequestError::Failover(Risk::FailingOver))
+                Err(RequestError::Failover(Risk::FailingOver, _))
                     if renewed != RenewReply::Forgotten =>
                 {
                     Ok(renewed)

@@ -43,8 +43,9 @@ fn parse_role(role: &Value) -> Option<Report> {
 }
 
 impl Primary {
-    /// Fails if this primary may have been replaced, so that a write that began at `started` doesn't count.
-    pub(super) fn judge_failover(
+    /// Fails if this primary may have been replaced, so that a write that began at `started` doesn't
+    /// count. A doubt first gets the answers of all sentinels, which usually end it.
+    pub(super) async fn judge_failover(
         &self,
         endpoint: &Endpoint,
         connection: &Connection,
@@ -52,8 +53,16 @@ impl Primary {
         started: Instant,
     ) -> Result<(), RequestError> {
         let Endpoint::Primary(sentinels) = endpoint else { return Ok(()) };
-        let (backing, now) = (sentinels.backing(connection.address(), started), Instant::now());
-        self.replicas().judge(write, backing, now).map_err(RequestError::Failover)
+        let judge = || {
+            let (opinion, reason) = sentinels.opinion(connection.address(), started);
+            let verdict = self.replicas().judge(write, opinion, Instant::now());
+            verdict.map_err(|risk| RequestError::Failover(risk, reason.map(Arc::from)))
+        };
+        let verdict = judge();
+        let Err(RequestError::Failover(Risk::MayBeReplaced, _)) = verdict else { return verdict };
+        let doubt_since = self.replicas().doubt_since();
+        sentinels.hear_all(doubt_since.unwrap_or_default()).await;
+        judge()
     }
 
     /// Records a reply to ROLE.
@@ -63,7 +72,7 @@ impl Primary {
     ) -> Result<Report, RequestError> {
         let role = role.map_err(|error| error.for_replica_command("ROLE"))?;
         let report = parse_role(&role).ok_or_else(|| match is_not_primary(&role) {
-            true => RequestError::Failover(Risk::MayBeReplaced),
+            true => RequestError::Failover(Risk::MayBeReplaced, None),
             false => RequestError::NoReplicaCommand("ROLE", None),
         })?;
         self.replicas().observe(report, Instant::now());
@@ -150,7 +159,7 @@ impl<'a> Attempt<'a> {
             }
         };
         let write = Write::Grant { is_acknowledged };
-        self.primary.judge_failover(grant.endpoint, self.connection, write, self.started)
+        self.primary.judge_failover(grant.endpoint, self.connection, write, self.started).await
     }
 
     /// Returns true once a replica has the grant, or false if no replica is there to wait for.

@@ -15,6 +15,7 @@ use super::replication::{Attempt, Grant};
 use super::replies::{parse_acquire_reply, parse_unsigned};
 use super::runs::Primary;
 use super::scripts::{self, Script};
+use super::topology::endpoint::Endpoint;
 use super::transport::connection::Connection;
 use super::transport::manager::ConnectionManager;
 use super::{RedisInner, Route};
@@ -114,7 +115,7 @@ impl<'a> ScriptRunner<'a> {
         is_retry: bool,
     ) -> Result<ScriptReply, RequestError> {
         let manager = self.manager(manager);
-        let connection = manager.connection().await?;
+        let connection = self.connection(&manager).await?;
         let find_primary = || Box::pin(self.find_primary(&manager, &connection, call, asking));
         let primary = match self.known_primary(&connection, call) {
             // Behind a proxy, a missing script is an idle client's only sign of a restart.
@@ -130,7 +131,8 @@ impl<'a> ScriptRunner<'a> {
         if is_in_grace {
             runner.followers = &[];
         }
-        if !asking && self.replica_wait.is_none() && runner.followers.is_empty() {
+        let is_alone = !asking && self.replica_wait.is_none() && runner.followers.is_empty();
+        if is_alone && !matches!(manager.endpoint(), Endpoint::Primary(_)) {
             let value = manager.send_on(&connection, &call).await?;
             return Ok(ScriptReply { value, followers: Vec::new(), acknowledged: Ok(()), run });
         }
@@ -163,7 +165,7 @@ impl<'a> ScriptRunner<'a> {
             Some(ReplicaWait::NoFailover) => drop(commands.cmd("ROLE")),
             None => {}
         }
-        let replies = manager.send_all_on(connection, &commands).await?;
+        let replies = manager.send_and_confirm(connection, &commands).await?;
         let mut replies = replies.into_iter().skip(asking.into());
         let value = replies.next().ok_or(RequestError::NoNodeForSlot)??;
         let followers = Vec::from_iter(replies.by_ref().take(self.followers.len()));
@@ -180,7 +182,7 @@ impl<'a> ScriptRunner<'a> {
             }
             (Some(ReplicaWait::NoFailover), _) => {
                 let _ = replies.next().map(|role| primary.observe(role));
-                primary.judge_failover(endpoint, connection, Write::Release, started)
+                primary.judge_failover(endpoint, connection, Write::Release, started).await
             }
             _ => Ok(()),
         };
@@ -232,7 +234,7 @@ impl<'a> ScriptRunner<'a> {
     ) -> Result<Vec<Result<ScriptReply, RequestError>>, RequestError> {
         let Some(first) = calls.cmd_iter().next() else { return Ok(Vec::new()) };
         let manager = self.manager(manager);
-        let connection = manager.connection().await?;
+        let connection = self.connection(&manager).await?;
         let primary = match self.known_primary(&connection, first) {
             Some(primary) => primary,
             None => match self.find_primary(&manager, &connection, first, false).await {
@@ -254,18 +256,21 @@ impl<'a> ScriptRunner<'a> {
         };
         let (results, acknowledged) = match self.replica_wait {
             Some(ReplicaWait::NoFailover) => {
-                let (endpoint, now) = (manager.endpoint(), Instant::now());
-                let verdict = primary.judge_failover(endpoint, &connection, Write::Renewal, now);
-                (manager.send_all_on(&connection, calls).await?, verdict)
+                let (endpoint, started) = (manager.endpoint(), Instant::now());
+                let results = manager.send_and_confirm(&connection, calls).await?;
+                (
+                    results,
+                    primary.judge_failover(endpoint, &connection, Write::Renewal, started).await,
+                )
             }
             Some(ReplicaWait::Count { replicas, timeout_ms }) => {
                 let mut commands = calls.clone();
                 commands.add_command(wait_command(replicas, timeout_ms));
-                let mut results = manager.send_all_on(&connection, &commands).await?;
+                let mut results = manager.send_and_confirm(&connection, &commands).await?;
                 let acknowledged = check_replicas_acknowledged(results.pop(), replicas, timeout_ms);
                 (results, acknowledged)
             }
-            _ => (manager.send_all_on(&connection, calls).await?, Ok(())),
+            _ => (manager.send_and_confirm(&connection, calls).await?, Ok(())),
         };
         let reply = |value| ScriptReply {
             value,
@@ -306,6 +311,19 @@ impl<'a> ScriptRunner<'a> {
         match self.replica_wait {
             None | Some(ReplicaWait::NoFailover) => Cow::Borrowed(manager),
             Some(_) => Cow::Owned(manager.replica_wait_manager()),
+        }
+    }
+
+    /// Returns the connection for the calls. Only those whose callers repeat them after a lost reply
+    /// may leave before the sentinels have confirmed the primary.
+    async fn connection(
+        &self,
+        manager: &ConnectionManager,
+    ) -> Result<Arc<Connection>, RequestError> {
+        use scripts::{ACQUIRE, RELEASE, RELEASE_BATCH, RENEW, TRANSFER};
+        match [&ACQUIRE, &RELEASE, &RELEASE_BATCH, &RENEW, &TRANSFER].iter().any(|it| self.is(it)) {
+            true => manager.unconfirmed_connection().await,
+            false => manager.connection().await,
         }
     }
 

@@ -12,15 +12,15 @@ use tokio::time::sleep;
 
 use crate::common::{lock, ms, wait_until};
 
-const LONG_TTL: Duration = Duration::from_secs(60);
+pub(super) const LONG_TTL: Duration = Duration::from_secs(60);
 
-fn sentinels(replicas: usize) -> RedisSentinel {
+pub(super) fn sentinels(replicas: usize) -> RedisSentinel {
     let service = RedisSentinel::start_with_default_times(replicas);
     wait_for_replicas(&mut service.servers[0].blocking_connection(), "in sync", replicas);
     service
 }
 
-async fn warm_client(url: &str) -> Client {
+pub(super) async fn warm_client(url: &str) -> Client {
     let client = Client::connect(url).await.unwrap();
     lock(&client, "{b}warm", LONG_TTL).acquire().await.unwrap().release().await.unwrap();
     client
@@ -32,7 +32,7 @@ fn deny_the_state(service: &RedisSentinel) {
 }
 
 /// Starts a planned failover, and returns the new primary before the sentinels name it.
-async fn promote(service: &RedisSentinel) -> &RedisServer {
+pub(super) async fn promote(service: &RedisSentinel) -> &RedisServer {
     let command = ["SENTINEL", "FAILOVER", sentinel::SERVICE];
     service.query_sentinel::<()>(&command);
     // The promotion closes the replica's connections.
@@ -45,7 +45,7 @@ async fn promote(service: &RedisSentinel) -> &RedisServer {
     promoted().unwrap()
 }
 
-fn has_lock(server: &RedisServer, name: &str) -> bool {
+pub(super) fn has_lock(server: &RedisServer, name: &str) -> bool {
     server.query(&["EXISTS", &format!("fencelock:{name}")])
 }
 
@@ -96,7 +96,9 @@ async fn g4_under_sentinel_a_try_gets_its_lock_within_five_seconds_if_the_only_r
         held.release().await.unwrap();
         assert!(died.elapsed() < ms(1_000), "the release has waited");
         assert!(lock(&client, "a", LONG_TTL).try_acquire().await.unwrap().is_held());
-        assert!((ms(2_900)..ms(5_000)).contains(&died.elapsed()), "{:?}", died.elapsed());
+        // A closed connection needs no wait, because all sentinels say that no failover runs.
+        let expected = if is_silent { ms(2_900)..ms(5_000) } else { ms(0)..ms(2_900) };
+        assert!(expected.contains(&died.elapsed()), "{:?}", died.elapsed());
         let asked = Instant::now();
         assert!(lock(&client, "b", LONG_TTL).try_acquire().await.unwrap().is_held());
         assert!(asked.elapsed() < ms(1_000));

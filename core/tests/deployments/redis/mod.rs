@@ -13,5 +13,7 @@ mod replicas_auto;
 mod restarts;
 mod restores;
 mod sentinel;
+mod sentinel_discovery;
+mod sentinel_exit;
 #[cfg(feature = "aws-lc-rs")]
 mod tls;

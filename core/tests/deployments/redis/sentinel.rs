@@ -186,7 +186,9 @@ async fn g1_without_sentinels_a_primary_counts_only_while_its_replicas_follow_it
     tokio::time::sleep(CACHE_EXPIRY_DELAY).await;
     let error = lock(&client, "b", LONG_TTL).try_acquire().await.unwrap_err();
     assert_eq!(error.kind().code(), "UNAVAILABLE", "{error}");
-    assert!(!has_lock(service.servers[0].port(), "b"));
+    // The request has left before the answer about its server came, so the client must undo it.
+    service.thaw_sentinels();
+    wait_until("the withdrawal", || async { !has_lock(service.primary(), "b") }).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -230,7 +232,11 @@ async fn g1_sentinels_that_disagree_without_a_majority_name_no_primary() {
     tokio::time::sleep(CACHE_EXPIRY_DELAY).await;
     let error = lock(&client, "a", LONG_TTL).try_acquire().await.unwrap_err();
     assert_eq!(error.kind().code(), "UNAVAILABLE", "{error}");
-    assert!(!has_lock(old.port(), "a") && !has_lock(new.port(), "a"));
+    let naming = |sentinel, port| format!("at 127.0.0.1:{sentinel} names 127.0.0.1:{port}");
+    for text in [naming(one, new.port()), naming(other, old.port())] {
+        assert!(error.to_string().contains(&text), "{error}");
+    }
+    assert!(!has_lock(new.port(), "a"));
     // A service that starts now waits for the sentinels to agree.
     let connecting = tokio::spawn(async move { Client::connect(&url).await });
     tokio::time::sleep(CACHE_EXPIRY_DELAY).await;
@@ -257,6 +263,7 @@ fn fake_sentinel(primary_port: Arc<AtomicU16>) -> u16 {
                             format!("*2\r\n$9\r\n127.0.0.1\r\n${}\r\n{port}\r\n", port.len())
                         }
                         "PING" => "+PONG\r\n".to_owned(),
+                        "MYID" => "-ERR Unknown sentinel subcommand\r\n".to_owned(),
                         _ => continue,
                     };
                     let _ = writer.write_all(reply.as_bytes());
@@ -286,6 +293,26 @@ async fn connect_errors_name_the_problem_with_the_sentinels() {
     }
     let client = Client::connect_with(&url, with(PASSWORD)).await.unwrap();
     client.lock("a").unwrap().acquire().await.unwrap().release().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_sentinel_only_gets_the_login_of_redis_if_it_demands_one_and_has_none() {
+    let service = RedisSentinel::start(0);
+    let user = ["ACL", "SETUSER", "shop", "on", ">secret", "~*", "&*", "+@all"];
+    service.servers[0].query::<()>(&user);
+    let url = service.url().replace("//", "//shop:secret@") + "/3?protocol=3";
+    let connect = async |options| Client::connect_with(&url, options).await.map(drop);
+    connect(ClientOptions::new()).await.unwrap();
+
+    service.query_sentinels(&["ACL", "SETUSER", "default", "resetpass", &format!(">{PASSWORD}")]);
+    let error = connect(ClientOptions::new()).await.unwrap_err();
+    assert_eq!(error.kind().code(), "AUTH_FAILED", "{error}");
+    assert!(error.to_string().contains("fl.sentinel_password"), "{error}");
+
+    service.query_sentinels(&["ACL", "SETUSER", "shop", "on", ">secret", "+@all"]);
+    connect(ClientOptions::new()).await.unwrap();
+    let error = connect(ClientOptions::new().sentinel_password("wrong")).await.unwrap_err();
+    assert_eq!(error.kind().code(), "AUTH_FAILED", "{error}");
 }
 
 /// Uses the two users that the documentation shows: one on the servers, one on the sentinels.

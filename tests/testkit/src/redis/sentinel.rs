@@ -73,6 +73,11 @@ impl RedisSentinel {
         format!("redis-sentinel://{}/{SERVICE}", sentinels.join(","))
     }
 
+    /// Returns the sentinels' ports.
+    pub fn sentinel_ports(&self) -> Vec<u16> {
+        self.sentinels.iter().map(|sentinel| sentinel.port.number()).collect()
+    }
+
     /// Returns the port of the primary, according to the first sentinel that replies.
     pub fn primary(&self) -> u16 {
         let command = ["SENTINEL", "GET-MASTER-ADDR-BY-NAME", SERVICE];

@@ -4,5 +4,6 @@ pub(super) mod cluster;
 pub(super) mod deployment;
 pub(super) mod endpoint;
 pub(super) mod sentinel;
+mod sentinel_member;
 mod sentinel_view;
 pub(super) mod slots;

@@ -1,82 +1,66 @@
-//! Redis Sentinel: finds the primary of a service.
+//! Redis Sentinel: finds the sentinels of a service, and its primary.
 //!
 //! After a failover, the old primary accepts writes until Sentinel demotes it, about ten seconds
-//! later. So a request is sent only if the sentinels confirmed the primary within
-//! `PRIMARY_CACHE_TTL`. fencelock queries them instead of subscribing to `+switch-master`, because
-//! a client can miss that message without noticing.
+//! later. So a reply only counts if the sentinels have confirmed its server since
+//! `PRIMARY_CACHE_TTL` before the request. fencelock queries them instead of subscribing to
+//! `+switch-master`, because a client can miss that message without noticing.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures_util::future::{BoxFuture, Shared, join_all};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use redis::{ConnectionAddr, Value, from_redis_value};
-use tokio::sync::{Notify, oneshot};
+use redis::ConnectionAddr;
+use tokio::sync::Notify;
 
-use super::endpoint::Endpoint;
-use super::sentinel_view::{self, View};
+use super::sentinel_member::Member;
+use super::sentinel_view::{self, Views};
 use crate::backend::redis::error::RequestError;
 use crate::backend::redis::transport::connector::Connector;
-use crate::backend::redis::transport::manager::ConnectionManager;
-use crate::protocol::replicas::Backing;
-use crate::runtime::clock::{Instant, sleep, with_timeout};
+use crate::protocol::replicas::Opinion;
+use crate::runtime::clock::{Instant, sleep};
 use crate::runtime::engine::Engine;
 
 /// The timeout for one sentinel's reply.
 const REPLY_TIMEOUT: Duration = Duration::from_millis(500);
 /// The timeout for confirming that an open connection still leads to the primary. It is shorter
 /// than `REPLY_TIMEOUT`, so that an exiting process still has time to release its locks.
-const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(300);
+pub(crate) const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(300);
 /// How long a confirmation of the primary stays valid, measured from the start of the query.
 pub(crate) const PRIMARY_CACHE_TTL: Duration = Duration::from_millis(100);
+/// The most sentinels that a client connects to in addition to those of its URL.
+const MAX_DISCOVERED: usize = 16;
 
 /// The sentinels that monitor one service.
 pub(crate) struct Sentinels {
-    members: Vec<Arc<Sentinel>>,
-    /// The timeout for one sentinel's reply.
-    reply_timeout: Duration,
-    /// The primary's address from the last successful query.
-    last_primary: Mutex<Option<ConnectionAddr>>,
-    /// Signals that query. tokio's `watch` would wake its receivers in an order that no seed decides.
+    service: Arc<str>,
+    connector: Connector,
+    /// The number of addresses in the URL.
+    listed: usize,
+    state: Mutex<State>,
+    /// Signals a query that has named a primary. tokio's `watch` would wake its receivers in an
+    /// order that no seed decides.
     named: Notify,
 }
 
-struct Sentinel {
-    service: String,
-    manager: ConnectionManager,
-    /// After this sentinel fails, `confirm_primary` doesn't wait for it until this time, in
-    /// [`Instant`] nanoseconds. The period is short, because the remaining sentinels may be a
-    /// minority with a stale view.
-    skipped_until: AtomicU64,
-    /// True if grants wait for replicas, and this sentinel hasn't rejected SENTINEL MASTER.
-    asks_for_state: AtomicBool,
-    last_view: Mutex<Option<View>>,
+#[derive(Default)]
+struct State {
+    /// The sentinels of the URL, and then the discovered ones.
+    members: Vec<Arc<Member>>,
+    /// The primary's address from the last successful query.
+    last_primary: Option<ConnectionAddr>,
+    /// The start and the end of the last query that waits for all sentinels.
+    full_round: Option<(Instant, Shared<BoxFuture<'static, ()>>)>,
+    is_closed: bool,
 }
 
 impl Sentinels {
-    pub(crate) fn new(
-        service: &str,
-        addresses: Vec<ConnectionAddr>,
-        connector: &Connector,
-        asks_for_state: bool,
-    ) -> Self {
-        let sentinel = |address| {
-            let manager = ConnectionManager::new(Endpoint::Fixed(address), connector.clone());
-            Arc::new(Sentinel {
-                service: service.to_owned(),
-                manager,
-                skipped_until: 0.into(),
-                asks_for_state: asks_for_state.into(),
-                last_view: Mutex::default(),
-            })
-        };
-        Sentinels {
-            members: addresses.into_iter().map(sentinel).collect(),
-            reply_timeout: REPLY_TIMEOUT.min(connector.timeout() / 2),
-            last_primary: Mutex::default(),
-            named: Notify::new(),
-        }
+    pub(crate) fn new(service: &str, addresses: Vec<ConnectionAddr>, connector: Connector) -> Self {
+        let (service, listed) = (Arc::from(service), addresses.len());
+        let members = addresses.into_iter().map(|it| Member::new(&service, it, None, &connector));
+        let state = Mutex::new(State { members: members.collect(), ..State::default() });
+        Sentinels { service, connector, listed, state, named: Notify::new() }
     }
 
     /// Returns the primary's address, as reported by a majority of the sentinels. Without a
@@ -84,31 +68,58 @@ impl Sentinels {
     /// error, because any of them may come from a partitioned sentinel that still reports the old
     /// primary.
     pub(crate) async fn primary(&self) -> Result<ConnectionAddr, RequestError> {
-        self.query_all(self.reply_timeout, |_| true).await
+        self.vote(REPLY_TIMEOUT, |_| true).await
     }
 
     /// Works like [`primary`](Self::primary), but doesn't wait for sentinels that have just failed.
     pub(crate) async fn confirm_primary(&self) -> Result<ConnectionAddr, RequestError> {
-        let is_awaited = |sentinel: &Sentinel| {
-            sentinel.skipped_until.load(Ordering::Relaxed) <= Instant::now().as_nanos()
-        };
-        self.query_all(self.reply_timeout.min(CONFIRMATION_TIMEOUT), is_awaited).await
+        self.vote(CONFIRMATION_TIMEOUT, |member| !member.has_just_failed()).await
     }
 
-    /// Returns the sentinels' opinion of `primary`, for a request that began at `started`. This
-    /// sends no query itself.
-    pub(crate) fn backing(&self, primary: &ConnectionAddr, started: Instant) -> Backing {
-        let views = self.members.iter().map(|sentinel| {
-            sentinel.last_view.lock().unwrap_or_else(PoisonError::into_inner).clone()
-        });
-        sentinel_view::backing(&views.collect::<Vec<_>>(), primary, started)
+    /// Waits for the replies of all sentinels to a query that began at `since` or later, and not only
+    /// for a majority. Concurrent callers share that query.
+    pub(crate) async fn hear_all(&self, since: Instant) {
+        let Ok(engine) = Engine::current() else { return };
+        let round = {
+            let State { members, full_round, .. } = &mut *self.state();
+            full_round.take_if(|(began, _)| *began < since);
+            let begin = || {
+                let replies = members.iter().filter_map(|member| {
+                    let is_awaited = !member.has_just_failed();
+                    let reply =
+                        member.clone().spawn_query(engine, self.limit(CONFIRMATION_TIMEOUT));
+                    is_awaited.then_some(reply)
+                });
+                (Instant::now(), join_all(replies).map(drop).boxed().shared())
+            };
+            full_round.get_or_insert_with(begin).1.clone()
+        };
+        round.await;
+    }
+
+    /// Returns the sentinels' opinion of `primary` for a request that began at `started`, and the
+    /// reason if they are replacing it. This sends no query itself.
+    pub(crate) fn opinion(
+        &self,
+        primary: &ConnectionAddr,
+        started: Instant,
+    ) -> (Opinion, Option<String>) {
+        let members = &self.state().members;
+        let all = members.iter().filter_map(|member| member.view()).collect();
+        let voters = members.iter().filter(|member| member.has_vote()).count();
+        Views { all, listed: self.listed, voters }.opinion(primary, started)
+    }
+
+    /// Returns true if the last query has named another primary.
+    pub(crate) fn has_replaced(&self, primary: &ConnectionAddr) -> bool {
+        self.state().last_primary.as_ref() != Some(primary)
     }
 
     /// Waits until a query to the sentinels returns an address other than `primary`. This sends no
     /// query itself.
     pub(crate) async fn wait_until_replaced(&self, primary: &ConnectionAddr) {
         while let named = self.named.notified()
-            && self.last_primary().as_ref() == Some(primary)
+            && !self.has_replaced(primary)
         {
             named.await;
         }
@@ -119,143 +130,122 @@ impl Sentinels {
         loop {
             sleep(PRIMARY_CACHE_TTL / 2).await;
             if self.primary().await.is_ok_and(|named| named != *primary) {
-                let text = "the sentinels have just named a new primary".into();
-                return RequestError::Sentinel { is_auth_failure: false, text };
+                return RequestError::replaced_primary();
             }
         }
     }
 
     pub(crate) fn has_named_primary(&self) -> bool {
-        self.last_primary().is_some()
-    }
-
-    fn last_primary(&self) -> MutexGuard<'_, Option<ConnectionAddr>> {
-        self.last_primary.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state().last_primary.is_some()
     }
 
     /// Closes the connections permanently.
     pub(crate) fn close(&self) {
-        self.members.iter().for_each(|sentinel| sentinel.manager.close());
+        let mut state = self.state();
+        state.is_closed = true;
+        state.members.iter().for_each(|member| member.manager.close());
     }
 
-    async fn query_all(
+    async fn vote(
         &self,
         limit: Duration,
-        waits_for: fn(&Sentinel) -> bool,
+        waits_for: fn(&Member) -> bool,
     ) -> Result<ConnectionAddr, RequestError> {
         let engine = Engine::current().map_err(|_| RequestError::RuntimeShutDown)?;
-        let (mut replies, mut awaited) = (FuturesUnordered::new(), 0);
-        for sentinel in &self.members {
-            let is_awaited = waits_for(sentinel);
-            awaited += usize::from(is_awaited);
-            let reply = sentinel.clone().spawn_query(engine, limit);
-            replies.push(reply.map(move |reply| (is_awaited, reply.ok().flatten())));
+        let (members, limit) = (self.state().members.clone(), self.limit(limit));
+        let (mut replies, mut awaited, mut voters) = (FuturesUnordered::new(), 0, 0);
+        for member in members.into_iter().filter(|it| it.has_vote() || !it.has_just_failed()) {
+            let (has_vote, is_listed) = (member.has_vote(), member.announced_id.is_none());
+            let is_awaited = waits_for(&member);
+            let reply = member.spawn_query(engine, limit);
+            (awaited, voters) = (awaited + usize::from(is_awaited), voters + usize::from(has_vote));
+            replies.push(reply.map(move |reply| (is_awaited, has_vote, is_listed, reply)));
         }
-        let mut votes = Vec::new();
-        let (mut last_error, mut has_timed_out) = (None, false);
+        let (mut votes, mut last_error, mut has_timed_out) = (Vec::new(), None, false);
         while awaited > 0
-            && let Some((is_awaited, reply)) = replies.next().await
+            && let Some((is_awaited, had_vote, is_listed, reply)) = replies.next().await
         {
             awaited -= usize::from(is_awaited);
-            let address = match reply {
-                Some(Ok(address)) => address,
-                Some(Err(error)) => {
-                    last_error = Some(error);
-                    continue;
+            match reply {
+                Some(Ok(view)) => {
+                    let primary = view.primary.clone();
+                    voters += usize::from(!had_vote);
+                    votes.push(view);
+                    if votes.iter().filter(|vote| vote.primary == primary).count() * 2 > voters {
+                        return Ok(self.accept(primary, true));
+                    }
                 }
-                None => {
-                    has_timed_out = true;
-                    continue;
-                }
-            };
-            votes.push(address.clone());
-            if votes.iter().filter(|vote| **vote == address).count() * 2 > self.members.len() {
-                votes = vec![address];
-                break;
+                // An announced sentinel may have another login, which is no fault of the URL.
+                Some(Err(error)) if is_listed => last_error = Some(error),
+                None if is_listed => has_timed_out = true,
+                _ => {}
             }
         }
-        match votes.pop() {
-            // The sentinels disagree, and fencelock can't tell which of them missed a failover.
-            Some(address) if votes.iter().any(|vote| *vote != address) => {
-                Err(RequestError::SentinelsDisagree)
-            }
-            Some(address) => {
-                *self.last_primary() = Some(address.clone());
-                self.named.notify_waiters();
-                Ok(address)
-            }
-            None => Err(match last_error {
+        match sentinel_view::settle(&votes) {
+            Ok(Some(primary)) => Ok(self.accept(primary, false)),
+            Err(text) => Err(RequestError::SentinelsDisagree(text.into())),
+            Ok(None) => Err(match last_error {
                 Some(error @ (RequestError::Certificate(_) | RequestError::Sentinel { .. })) => {
                     error
                 }
                 Some(error) if !has_timed_out || !error.is_outage() => {
-                    primary_not_found_error(&format!("none can be reached ({})", error.text()))
+                    RequestError::no_primary(&format!("none can be reached ({})", error.text()))
                 }
                 _ => RequestError::TimedOut(limit),
             }),
         }
     }
-}
 
-impl Sentinel {
-    /// Queries the sentinel in its own task, so that a failure is recorded even if the caller stops
-    /// waiting.
-    fn spawn_query(
-        self: Arc<Self>,
-        engine: &Engine,
-        limit: Duration,
-    ) -> oneshot::Receiver<Option<Result<ConnectionAddr, RequestError>>> {
-        let (result, outcome) = oneshot::channel();
-        engine.spawn(async move {
-            let reply = with_timeout(limit, self.query()).await;
-            let has_failed = !matches!(reply, Some(Ok(_)));
-            let until = if has_failed { Instant::now().plus(REPLY_TIMEOUT).as_nanos() } else { 0 };
-            self.skipped_until.store(until, Ordering::Relaxed);
-            let _ = result.send(reply);
-        });
-        outcome
+    /// Records the outcome of a vote.
+    fn accept(&self, primary: ConnectionAddr, has_majority: bool) -> ConnectionAddr {
+        let mut state = self.state();
+        if !state.is_closed {
+            self.discover(&mut state.members, &primary, has_majority);
+        }
+        state.last_primary = Some(primary.clone());
+        drop(state);
+        self.named.notify_waiters();
+        primary
     }
 
-    async fn query(&self) -> Result<ConnectionAddr, RequestError> {
-        let mut commands = redis::pipe();
-        if self.asks_for_state.load(Ordering::Relaxed) {
-            commands.cmd("SENTINEL").arg("MASTER").arg(&self.service);
-        }
-        commands.cmd("SENTINEL").arg("GET-MASTER-ADDR-BY-NAME").arg(&self.service);
-        let (sent, mut state) = (Instant::now(), None);
-        let reply = self.manager.send_all(&commands).await.and_then(|mut replies| {
-            let reply = replies.pop().unwrap_or(Ok(Value::Nil));
-            state = replies.pop();
-            reply
+    /// Makes the discovered members follow the lists of the sentinels that name `primary`.
+    ///
+    /// A member only loses its vote with a majority, or a sentinel that is cut off would soon be
+    /// its own majority. No sentinel may vote twice, so one without an id prevents the discovery.
+    fn discover(
+        &self,
+        members: &mut Vec<Arc<Member>>,
+        primary: &ConnectionAddr,
+        has_majority: bool,
+    ) {
+        let (now, listed) = (Instant::now(), members[..self.listed].to_vec());
+        let is_listed = |id: &str, address: &_| listed.iter().any(|it| it.may_be(id, address));
+        let recent = |member: &Arc<Member>| member.view().filter(|view| view.is_recent(now));
+        let views = Vec::from_iter(members.iter().filter_map(recent));
+        let agreeing = views.iter().filter(|view| view.primary == *primary);
+        let peers = agreeing.flat_map(|view| view.lists.peers.iter().flatten());
+        let peers =
+            Vec::from_iter(peers.filter(|it| it.is_live && !is_listed(&it.id, &it.address)));
+        members.retain(|member| {
+            let Some(id) = &member.announced_id else { return true };
+            let is_announced = peers.iter().any(|it| it.id == *id && it.address == member.address);
+            let keeps_vote = recent(member).is_some() || member.has_vote() && !has_majority;
+            is_announced || keeps_vote && !is_listed(id, &member.address)
         });
-        let reply = reply.map_err(|error| match error {
-            // A proxy in front of a dead sentinel closes the connection. That is an outage, not a
-            // TLS mismatch.
-            RequestError::ClosedByServer(error) => RequestError::Redis(error),
-            other => other.with_sentinel_hint(),
-        })?;
-        let address: Option<(String, u16)> = from_redis_value(reply)
-            .map_err(|_| primary_not_found_error("one sent an unexpected reply"))?;
-        match address {
-            Some((host, port)) => {
-                let address = ConnectionAddr::Tcp(host, port);
-                let state = state.and_then(Result::ok);
-                self.asks_for_state.store(state.is_some(), Ordering::Relaxed);
-                let mut view = self.last_view.lock().unwrap_or_else(PoisonError::into_inner);
-                *view = Some(View::new(sent, address.clone(), state, view.take()));
-                Ok(address)
+        for peer in peers {
+            let is_member = members.iter().any(|it| it.announced_id.as_ref() == Some(&peer.id));
+            if !is_member && members.len() < self.listed + MAX_DISCOVERED {
+                let (address, id) = (peer.address.clone(), Some(peer.id.clone()));
+                members.push(Member::new(&self.service, address, id, &self.connector));
             }
-            None => Err(RequestError::Sentinel {
-                is_auth_failure: false,
-                text: format!("the sentinels don't monitor the service {:?}", self.service).into(),
-            }),
         }
     }
-}
 
-fn primary_not_found_error(reason: &str) -> RequestError {
-    RequestError::Sentinel {
-        is_auth_failure: false,
-        text: Arc::from(format!("no sentinel reported the primary's address: {reason}")),
+    fn limit(&self, limit: Duration) -> Duration {
+        limit.min(self.connector.timeout() / 2)
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

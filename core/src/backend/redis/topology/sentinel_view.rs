@@ -1,11 +1,13 @@
-//! Adds up the sentinels' views of a primary, to tell if a grant on that primary may count.
+//! Reads the sentinels' replies, and adds them up: which server is the primary, and may a write on
+//! it count?
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 
-use redis::{ConnectionAddr, Value, from_redis_value};
+use redis::{ConnectionAddr, FromRedisValue, Value, from_redis_value};
 
-use crate::protocol::replicas::{Backing, DOUBT};
+use crate::protocol::replicas::{Backing, DOUBT, Opinion};
 use crate::runtime::clock::Instant;
 
 /// The age at the start of a request from which on a view no longer counts.
@@ -16,44 +18,133 @@ const MAX_PONG_AGE_MS: u64 = 2500;
 /// The time between two views from which on an equal step may belong to another failover.
 const MAX_STEP_GAP: Duration = Duration::from_secs(10);
 
-/// One sentinel's reply.
-#[derive(Clone)]
+/// A sentinel's description of one server.
+#[derive(Default)]
+struct Fields(HashMap<String, String>);
+
+impl Fields {
+    fn text(&self, name: &str) -> &str {
+        self.0.get(name).map_or("", String::as_str)
+    }
+
+    fn has_flag(&self, flag: &str) -> bool {
+        self.text("flags").split(',').any(|it| it == flag)
+    }
+
+    fn list(reply: Option<Value>) -> Option<impl Iterator<Item = Fields>> {
+        Some(parse::<Vec<_>>(reply)?.into_iter().map(Fields))
+    }
+}
+
+fn parse<T: FromRedisValue>(reply: Option<Value>) -> Option<T> {
+    from_redis_value(reply?).ok()
+}
+
+/// Another sentinel, as a sentinel announces it.
+pub(super) struct Peer {
+    pub(super) id: String,
+    pub(super) address: ConnectionAddr,
+    /// Sentinels remember a dead member until an operator resets them.
+    pub(super) is_live: bool,
+}
+
+/// The replies to one query. Only the address is required.
+#[derive(Default)]
+pub(super) struct Replies {
+    pub(super) id: Option<Value>,
+    pub(super) state: Option<Value>,
+    /// The other sentinels and the replicas, if the query has asked for them.
+    pub(super) lists: Option<[Option<Value>; 2]>,
+}
+
+/// One sentinel's knowledge, as of its last reply.
 pub(super) struct View {
+    pub(super) sentinel: ConnectionAddr,
+    pub(super) id: Option<String>,
     asked_at: Instant,
-    primary: ConnectionAddr,
-    /// Rises with each failover.
+    pub(super) primary: ConnectionAddr,
+    /// Rises with each failover. `None` if the sentinel only tells the address.
     epoch: Option<u64>,
     is_in_touch: bool,
     /// The sentinel's step towards a failover, and the time since which the client has seen it.
     step: Option<(String, Instant)>,
+    pub(super) lists: Arc<Lists>,
+    /// The numbers of the other sentinels and of the replicas, which include the dead ones.
+    counts: [Option<usize>; 2],
+}
+
+/// A sentinel's lists, which are `None` if it rejects the command.
+#[derive(Default)]
+pub(super) struct Lists {
+    pub(super) asked_at: Instant,
+    pub(super) peers: Option<Vec<Peer>>,
+    /// The number of replicas that are alive, and were following the primary when last asked.
+    replicas: Option<usize>,
+}
+
+impl Lists {
+    fn new(asked_at: Instant, [peers, replicas]: [Option<Value>; 2]) -> Self {
+        let peer = |it: Fields| Peer {
+            id: it.text("runid").into(),
+            address: ConnectionAddr::Tcp(
+                it.text("ip").into(),
+                it.text("port").parse().unwrap_or(0),
+            ),
+            is_live: !it.has_flag("s_down"),
+        };
+        let follows =
+            |it: &Fields| !it.has_flag("s_down") && it.text("master-link-status") != "err";
+        Lists {
+            asked_at,
+            peers: Fields::list(peers).map(|list| list.map(peer).collect()),
+            replicas: Fields::list(replicas).map(|list| list.filter(follows).count()),
+        }
+    }
 }
 
 impl View {
-    /// `state` is the reply to SENTINEL MASTER. Without it, the address alone counts.
     pub(super) fn new(
+        sentinel: ConnectionAddr,
         asked_at: Instant,
         primary: ConnectionAddr,
-        state: Option<Value>,
-        previous: Option<View>,
+        replies: Replies,
+        previous: Option<&View>,
     ) -> Self {
-        let fields = state.and_then(|state| from_redis_value(state).ok());
-        let fields: HashMap<String, String> = fields.unwrap_or_default();
-        let text = |name| fields.get(name).map_or("", String::as_str);
-        let step = match text("failover-state") {
-            "" => text("flags").split(',').find(|flag| *flag == "o_down"),
-            // The sentinel already names the new primary.
-            "reconf_slaves" | "update_config" => None,
-            step => Some(step),
+        let (id, state) = (parse(replies.id), parse(replies.state).map_or_default(Fields));
+        // The sentinel then names the new primary, although its other fields describe the old one.
+        let has_promoted =
+            matches!(state.text("failover-state"), "reconf_slaves" | "update_config");
+        let step = match state.text("failover-state") {
+            "" => state.has_flag("o_down").then_some("o_down"),
+            step => Some(step).filter(|_| !has_promoted),
         };
-        let previous = previous.filter(|view| view.asked_at.until(asked_at) < MAX_STEP_GAP);
-        let same_step = previous.and_then(|view| view.step).filter(|it| Some(&*it.0) == step);
+        // A new connection to a load balancer may lead to another sentinel.
+        let previous =
+            previous.filter(|view| view.id == id && view.asked_at.until(asked_at) < MAX_STEP_GAP);
+        let same_step = previous.and_then(|it| it.step.clone()).filter(|it| Some(&*it.0) == step);
+        let pong_age = state.text("last-ok-ping-reply").parse().unwrap_or(0);
         View {
+            sentinel,
+            id,
             asked_at,
             primary,
-            epoch: text("config-epoch").parse().ok(),
-            is_in_touch: text("last-ok-ping-reply").parse().unwrap_or(0) < MAX_PONG_AGE_MS,
+            epoch: state.text("config-epoch").parse().ok(),
+            is_in_touch: has_promoted || pong_age < MAX_PONG_AGE_MS,
             step: same_step.or_else(|| Some((step?.to_owned(), asked_at))),
+            lists: match replies.lists {
+                Some(lists) => Arc::new(Lists::new(asked_at, lists)),
+                None => previous.map_or_default(|view| view.lists.clone()),
+            },
+            counts: ["num-other-sentinels", "num-slaves"].map(|it| state.text(it).parse().ok()),
         }
+    }
+
+    pub(super) fn has_state(&self) -> bool {
+        self.epoch.is_some()
+    }
+
+    pub(super) fn is_recent(&self, now: Instant) -> bool {
+        self.asked_at.until(now) < MAX_AGE
     }
 
     /// A step takes about a second. If its replica has died, it hangs for `failover-timeout`, which
@@ -61,89 +152,92 @@ impl View {
     fn is_promoting(&self) -> bool {
         self.step.as_ref().is_some_and(|(_, since)| since.until(self.asked_at) < DOUBT)
     }
+
+    /// Returns true if `other` shows that this sentinel has missed a failover, or is left over from
+    /// another deployment. Without such a sign, the primary may just have died after its promotion.
+    fn is_outdated_by(&self, other: &View) -> bool {
+        let ids = self.id.as_ref().zip(other.lists.peers.as_ref());
+        let is_stranger = ids.is_some_and(|(id, peers)| peers.iter().all(|peer| peer.id != *id));
+        !self.is_in_touch && other.is_in_touch && (is_stranger || other.epoch > self.epoch)
+    }
+
+    /// Returns true if `heard`, which includes this view, covers each sentinel that may be alive.
+    /// The URL has `listed` addresses, whose sentinels may not have met each other yet.
+    fn misses_no_peer(&self, heard: &[&View], listed: usize) -> bool {
+        let Some(peers) = &self.lists.peers else {
+            return heard.len() >= listed && self.counts[0].is_some_and(|it| it < heard.len());
+        };
+        let is_heard = |peer: &&Peer| heard.iter().any(|it| it.id.as_ref() == Some(&peer.id));
+        let (live, dead): (Vec<_>, Vec<_>) = peers.iter().partition(|peer| peer.is_live);
+        let nameless = heard.iter().filter(|it| it.id.is_none() && it.sentinel != self.sentinel);
+        live.iter().filter(|peer| !is_heard(peer)).count() <= nameless.count()
+            && heard.len() + dead.len() >= listed
+    }
 }
 
-/// Returns the opinion that all sentinels have of `primary`, from the last view of each.
-pub(super) fn backing(
-    views: &[Option<View>],
-    primary: &ConnectionAddr,
-    started: Instant,
-) -> Backing {
-    let recent = views.iter().flatten().filter(|view| view.asked_at.until(started) < MAX_AGE);
-    let (agreeing, others): (Vec<_>, Vec<_>) = recent.partition(|view| view.primary == *primary);
-    let newest_epoch = |views: &[&View]| views.iter().filter_map(|view| view.epoch).max();
-    // Only the leader of a failover knows about it, until the others get its next hello message.
-    let has_successor =
-        newest_epoch(&others).zip(newest_epoch(&agreeing)).is_some_and(|(a, b)| a > b);
-    if has_successor || agreeing.iter().any(|view| view.is_promoting()) {
-        Backing::Failover
-    } else if agreeing.iter().filter(|view| view.is_in_touch).count() * 2 >= views.len() {
+/// Returns the primary that the sentinels name although none has a majority, or else describes
+/// their disagreement.
+pub(super) fn settle(views: &[Arc<View>]) -> Result<Option<ConnectionAddr>, String> {
+    let mut valid = views.iter().filter(|it| !views.iter().any(|other| it.is_outdated_by(other)));
+    let Some(first) = valid.next() else { return Ok(None) };
+    match valid.find(|view| view.primary != first.primary) {
+        Some(other) => Err(format!("{}, but {}", naming(first), naming(other))),
+        None => Ok(Some(first.primary.clone())),
+    }
+}
+
+fn naming(view: &View) -> String {
+    format!("the sentinel at {} names {}", view.sentinel, view.primary)
+}
+
+/// The last views of a client's sentinels.
+pub(super) struct Views {
+    pub(super) all: Vec<Arc<View>>,
+    /// The number of addresses in the URL.
+    pub(super) listed: usize,
+    /// The number of sentinels with a vote: those of the URL, and the others that have ever replied.
+    pub(super) voters: usize,
+}
+
+impl Views {
+    /// Returns the opinion of `primary` for a request that began at `started`, and the reason for
+    /// [`Backing::Failover`].
+    pub(super) fn opinion(
+        &self,
+        primary: &ConnectionAddr,
+        started: Instant,
+    ) -> (Opinion, Option<String>) {
+        let recent = self.all.iter().map(Arc::as_ref).filter(|view| view.is_recent(started));
+        let (agreeing, others): (Vec<_>, Vec<_>) =
+            recent.clone().partition(|view| view.primary == *primary);
+        let epoch = agreeing.iter().filter_map(|view| view.epoch).max();
+        // Only the leader of a failover knows about it, until the others get its next hello message.
+        let successor =
+            others.iter().find(|it| it.is_in_touch && epoch.is_some() && it.epoch > epoch);
+        let reason = successor.map(|view| naming(view)).or_else(|| {
+            let leader = agreeing.iter().find(|view| view.is_promoting())?;
+            Some(format!("the sentinel at {} is replacing {primary}", leader.sentinel))
+        });
         // Half is enough, because the others then lack the majority that a failover needs.
-        Backing::Majority
-    } else {
-        Backing::Minority
+        let backing = match agreeing.iter().filter(|view| view.is_in_touch).count() * 2 {
+            _ if reason.is_some() => Backing::Failover,
+            doubled if doubled >= self.voters => Backing::Majority,
+            _ => Backing::Minority,
+        };
+        let mut heard = Vec::from_iter(recent.filter(|view| view.has_state()));
+        heard.sort_by_key(|view| &view.id);
+        heard.dedup_by(|one, other| one.id.is_some() && one.id == other.id);
+        let is_calm =
+            |view: &&View| view.step.is_none() && view.misses_no_peer(&heard, self.listed);
+        let is_calm = !agreeing.is_empty() && agreeing.iter().all(is_calm);
+        let opinion = Opinion {
+            backing,
+            replicas: agreeing.iter().filter_map(|it| it.lists.replicas.or(it.counts[1])).max(),
+            calm_at: heard.iter().map(|view| view.asked_at).min().filter(|_| is_calm),
+        };
+        (opinion, reason)
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const NOW: Instant = Instant::from_nanos(10_000_000_000);
-
-    fn address(port: u16) -> ConnectionAddr {
-        ConnectionAddr::Tcp("db".into(), port)
-    }
-
-    /// Returns a view that names this port. `state` has the words of the reply to SENTINEL MASTER.
-    fn view(port: u16, state: &str) -> Option<View> {
-        let words = state.split_whitespace().map(|word| Value::BulkString(word.into()));
-        Some(View::new(NOW, address(port), Some(Value::Array(words.collect())), None))
-    }
-
-    #[test]
-    fn g1_a_majority_must_name_the_primary_and_be_in_touch_with_it() {
-        let old = Some(View::new(NOW.minus(MAX_AGE), address(1), None, None));
-        for (second, expected) in [
-            (view(1, "last-ok-ping-reply 2499"), Backing::Majority),
-            (Some(View::new(NOW, address(1), None, None)), Backing::Majority),
-            (view(1, "last-ok-ping-reply 2500"), Backing::Minority),
-            (view(2, ""), Backing::Minority),
-            (old, Backing::Minority),
-        ] {
-            assert_eq!(backing(&[view(1, ""), second, None], &address(1), NOW), expected);
-        }
-    }
-
-    #[test]
-    fn g4_one_of_two_sentinels_is_enough() {
-        assert_eq!(backing(&[view(1, ""), None], &address(1), NOW), Backing::Majority);
-    }
-
-    #[test]
-    fn g4_a_failover_that_hangs_only_counts_for_three_seconds() {
-        let state = ["failover-state", "wait_promotion"].map(|it| Value::BulkString(it.into()));
-        let mut last = None;
-        for (seconds, is_promoting) in [(0, true), (2, true), (3, false), (12, false), (22, true)] {
-            let now = NOW.plus(Duration::from_secs(seconds));
-            last = Some(View::new(now, address(1), Some(Value::Array(state.to_vec())), last));
-            assert_eq!(last.as_ref().unwrap().is_promoting(), is_promoting, "{seconds} s");
-        }
-    }
-
-    #[test]
-    fn g1_one_sentinel_that_leads_a_failover_outweighs_the_others() {
-        for (third, expected) in [
-            (view(1, "failover-state wait_promotion"), Backing::Failover),
-            (view(1, "failover-state wait_start"), Backing::Failover),
-            (view(1, "flags master,s_down,o_down"), Backing::Failover),
-            (view(2, "config-epoch 5"), Backing::Failover),
-            (view(1, "flags master,s_down"), Backing::Majority),
-            (view(1, "failover-state reconf_slaves config-epoch 4"), Backing::Majority),
-            (view(2, "config-epoch 3 failover-state wait_promotion"), Backing::Majority),
-        ] {
-            let views = [view(1, "config-epoch 4"), view(1, "config-epoch 4"), third];
-            assert_eq!(backing(&views, &address(1), NOW), expected);
-        }
-    }
-}
+mod tests;

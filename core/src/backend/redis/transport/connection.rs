@@ -174,6 +174,13 @@ impl Connection {
         let reply = connection.send(&first).await.map_err(explain)?;
         match reply.extract_error().map_err(RequestError::from) {
             Err(error) if error.is_connection_rejected() => return Err(error),
+            Err(error)
+                if error.demands_login()
+                    && let Some(login) = &connector.with_login =>
+            {
+                let address = connection.address.clone();
+                return Box::pin(Self::open_at(address, endpoint, login)).await;
+            }
             Err(error) if database != 0 => return Err(error.for_select()),
             _ => {}
         }
@@ -279,7 +286,7 @@ impl Connection {
                 return primary == self.address;
             }
             if let Some(role) = with_timeout(PRIMARY_CACHE_TTL, role.as_mut()).await {
-                return role.is_ok_and(|replicas| replicas >= needed);
+                return role.is_ok_and(|it| it >= needed) && !sentinels.has_replaced(&self.address);
             }
         }
         false

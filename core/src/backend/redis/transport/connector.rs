@@ -20,6 +20,8 @@ pub(crate) struct Connector {
     settings: Arc<RedisConnectionInfo>,
     passwords: Passwords,
     uses_password_file: bool,
+    /// The connector with Redis's login, for a sentinel that demands a login and has none of its own.
+    pub(super) with_login: Option<Arc<Connector>>,
     tls: Option<Tls>,
     resolver: Resolver,
     /// The timeout for one connection, including its handshakes.
@@ -34,6 +36,7 @@ impl Connector {
             settings: Arc::new(deployment.settings.clone()),
             passwords: deployment.passwords.clone(),
             uses_password_file: true,
+            with_login: None,
             tls: Tls::from_deployment_if_enabled(deployment, &client.tls)?,
             resolver: client.resolver.clone(),
             timeout: client.connect_timeout,
@@ -41,9 +44,18 @@ impl Connector {
         })
     }
 
-    /// Returns a copy of this connector with the credentials of the sentinels.
+    /// Returns a copy of this connector with the credentials of the sentinels. If they have none,
+    /// Redis's login is only sent on demand, because a sentinel without a password rejects it.
     pub(crate) fn for_sentinels(&self, settings: RedisConnectionInfo) -> Self {
-        Connector { settings: Arc::new(settings), uses_password_file: false, ..self.clone() }
+        let login = self.settings().set_db(0).set_protocol(settings.protocol());
+        let with_login = (settings.password().is_none() && login.password().is_some())
+            .then(|| Arc::new(Connector { settings: Arc::new(login), ..self.clone() }));
+        Connector {
+            settings: Arc::new(settings),
+            uses_password_file: false,
+            with_login,
+            ..self.clone()
+        }
     }
 
     /// Returns a copy of this connector whose timeout is at most `timeout`.
