@@ -25,6 +25,8 @@ async fn g5_the_list_request_follows_the_create_request() {
         std::future::ready(requests.contains(&Op::List))
     })
     .await;
+    // The driver removes the first waiter's watch in the background, and a heartbeat is a transaction.
+    requests.retain(|op| !matches!(op, Op::RemoveWatches | Op::Multi));
     assert_eq!(requests, [Op::Create, Op::List]);
     fixture.proxy.resume();
     expect_granted(expect_soon("a grant", asked).await.unwrap().unwrap());
