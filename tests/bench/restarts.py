@@ -1,6 +1,6 @@
 """Measures the costs of the protection from Redis's restarts and evictions, on loopback.
 
-usage: restarts.py ROUNDS  (after `make bench`, which builds the optimised wheel and the link)
+usage: restarts.py ROUNDS
 """
 
 import logging

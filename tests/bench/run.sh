@@ -17,7 +17,7 @@ out=target/bench
 quick= rounds=3 features=
 if [[ ${1:-} == features ]]; then features=$1 && shift; fi
 if [[ ${1:-} == --quick ]]; then quick=$1 rounds=1 && shift; fi
-all="hot-redis hot-mongodb hot-zookeeper sale lone crowd replicas sentinel languages"
+all="hot-redis hot-mongodb hot-zookeeper sale lone crowd replicas sentinel restarts languages"
 tables=${*:-$all}
 fail() { echo "$1" >&2 && exit 1; }
 [[ $features ]] || for table in $tables; do [[ " $all " == *" $table "* ]] || fail "unknown table $table; expected one of $all"; done
@@ -58,6 +58,7 @@ measure() {
 	sale) over_link sale redis,postgresql ;;
 	lone | crowd) over_link "$1" redis,mongodb,zookeeper ;;
 	replicas | sentinel) over_link "$1" redis ;;
+	restarts) .venv/bin/python tests/bench/restarts.py $rounds ;;
 	languages) on_loopback languages redis && on_loopback curator zookeeper ;;
 	esac
 }
