@@ -51,14 +51,16 @@ final class ClientFactory {
                     "the property fencelock.url or the variable FENCELOCK_URL is empty" + SET_URL);
         }
         try {
-            return connect(urlOf(context), properties, "Spring Boot's properties");
+            Fencelock client = connect(urlOf(context), properties, "Spring Boot's properties");
+            SentinelLogin.CLIENTS.add(client);
+            return client;
         } catch (InvalidArgumentException error) {
             if (error.getMessage().matches("(?s)(option `)?(prefix|collection|replicas)\\b.*")) {
                 // A URL wouldn't fix these properties.
                 throw error;
             }
-            throw new InvalidArgumentException(
-                    "fencelock can't take its server from Spring Boot's properties: " + error.getMessage() + SET_URL);
+            throw new InvalidArgumentException("fencelock can't take its server from Spring Boot's properties: "
+                    + SentinelLogin.withProperties(error.getMessage()) + SET_URL);
         }
     }
 

@@ -67,7 +67,8 @@ final class HealthRegistrar implements ImportBeanDefinitionRegistrar, Environmen
         Object builder = health.getMethod("up").invoke(null);
         try {
             client.inspect("health");
-        } catch (FencelockException error) {
+        } catch (FencelockException failure) {
+            FencelockException error = SentinelLogin.explain(client, failure);
             LogFactory.getLog(HealthRegistrar.class).warn("fencelock's health check failed", error);
             builder = withDetails
                     ? builder.getClass().getMethod("down", Throwable.class).invoke(builder, error)
