@@ -156,6 +156,25 @@ class AutoConfigurationTest {
                 .run(context -> assertFalse(context.containsBean("fencelockHealthIndicator")));
     }
 
+    /** deploy.md recommends these two groups as probes in Kubernetes. */
+    @Test
+    void theProbesOfKubernetesIgnoreTheServer() throws Exception {
+        App prepared = new App()
+                .with(App.HEALTH, "ApplicationAvailability|Availability(HealthContributor|Probes)")
+                .set("fencelock.url=redis://127.0.0.1:" + OwnServers.freePort() + "/?fl.connect_timeout_ms=200")
+                .set("spring.main.cloud-platform=kubernetes", "spring.jmx.enabled=true");
+        try (App app = prepared.start()) {
+            Object endpoint = app.context().getBean("healthEndpoint");
+            for (String group : new String[] {"liveness", "readiness", null}) {
+                Object path = group == null ? new String[0] : new String[] {group};
+                Object health = ReflectionTestUtils.invokeMethod(endpoint, "healthForPath", path);
+                assertEquals(
+                        group == null ? "DOWN" : "UP",
+                        ReflectionTestUtils.invokeGetterMethod(health, "status").toString());
+            }
+        }
+    }
+
     /** The client needs the Redis bean here, and that bean needs the registry. */
     @Test
     void micrometerGetsTheMetrics() {
