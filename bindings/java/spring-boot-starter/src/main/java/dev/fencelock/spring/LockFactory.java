@@ -9,8 +9,9 @@ import java.util.List;
 
 /** Creates the locks of {@link Locked} and {@link Locks}. It's a separate bean so that a test can mock {@code Locks}. */
 final class LockFactory {
-    final Fencelock client;
     final FencelockProperties properties;
+
+    private final Fencelock client;
 
     LockFactory(Fencelock client, FencelockProperties properties) {
         this.client = client;

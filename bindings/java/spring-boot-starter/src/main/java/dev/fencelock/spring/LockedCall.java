@@ -1,6 +1,5 @@
 package dev.fencelock.spring;
 
-import dev.fencelock.AuthFailedException;
 import dev.fencelock.FencelockException;
 import dev.fencelock.Internals;
 import dev.fencelock.NamedLock;
@@ -8,7 +7,6 @@ import dev.fencelock.Reentry;
 import dev.fencelock.RustLock;
 import dev.fencelock.TransactionOptions;
 import dev.fencelock.jdbc.Fence;
-import dev.fencelock.spring.autoconfigure.SentinelLogin;
 import dev.fencelock.spring.fence.OrmSessions;
 import dev.fencelock.spring.fence.TransactionFence;
 import java.sql.SQLException;
@@ -61,7 +59,6 @@ final class LockedCall {
 
     private boolean isReentry = true;
     private boolean endsWithOuter;
-    private boolean hasBegun;
     private boolean hasCommitted;
     private boolean wasSkipped;
 
@@ -76,9 +73,6 @@ final class LockedCall {
     <T, E extends Throwable> T run(Work<T, E> work) throws E {
         try (EndedTransaction _ = EndedTransaction.suspend()) {
             return acquire(work);
-        } catch (AuthFailedException error) {
-            // An error of the work may come from another client.
-            throw hasBegun ? error : SentinelLogin.explain(locks.client, error);
         }
     }
 
@@ -91,7 +85,6 @@ final class LockedCall {
         List<String> missing = new ArrayList<>(names);
         holds.forEach(hold -> missing.removeAll(hold.tokens().keySet()));
         if (missing.isEmpty()) {
-            hasBegun = true;
             return work.run();
         }
         NamedLock lock = nextLock(missing);

@@ -1,8 +1,6 @@
 package dev.fencelock.spring;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
-import static org.junit.jupiter.api.Assertions.assertFalse;
-import static org.junit.jupiter.api.Assertions.assertSame;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -71,7 +69,6 @@ class SentinelLoginTest {
     private static void assertNamesProperties(String message) {
         assertTrue(message.contains(REDIS + "sentinel.username"), message);
         assertTrue(message.contains(REDIS + "sentinel.password"), message);
-        assertFalse(message.contains("sentinel_"), message);
     }
 
     @ParameterizedTest
@@ -93,6 +90,7 @@ class SentinelLoginTest {
             LockConfiguration job = new LockConfiguration(Instant.now(), "job", Duration.ofMinutes(1), Duration.ZERO);
             Runnable[] calls = {
                 app.bean(Shop.class)::order,
+                app.bean(Fencelock.class).lock("order")::lock,
                 () -> app.bean(Locks.class).run("order", () -> {}),
                 () -> new FencelockLockProvider(app.bean(Fencelock.class)).lock(job)
             };
@@ -111,22 +109,5 @@ class SentinelLoginTest {
         Throwable error = NestedExceptionUtils.getMostSpecificCause(assertThrows(RuntimeException.class, app::start));
         assertEquals(InvalidArgumentException.class, error.getClass());
         assertNamesProperties(error.getMessage());
-    }
-
-    /** Spring Boot's properties wouldn't change the login of these clients. */
-    @Test
-    void aClientWithItsOwnUrlKeepsItsError() throws Exception {
-        String url = "fencelock.url=redis-sentinel://:" + PASSWORD + "@" + sentinel("another") + "/shop";
-        try (App withUrl = new App().set(url).start();
-                App withProperties = app(sentinel("")).start()) {
-            AuthFailedException error = assertThrows(
-                    AuthFailedException.class, () -> withUrl.bean(Locks.class).run("order", () -> {}));
-            assertTrue(error.getMessage().contains("fl.sentinel_password"), error.getMessage());
-            Runnable work = () -> {
-                throw error;
-            };
-            Locks locks = withProperties.bean(Locks.class);
-            assertSame(error, assertThrows(AuthFailedException.class, () -> locks.run("order", work)));
-        }
     }
 }

@@ -51,16 +51,17 @@ final class ClientFactory {
                     "the property fencelock.url or the variable FENCELOCK_URL is empty" + SET_URL);
         }
         try {
-            Fencelock client = connect(urlOf(context), properties, "Spring Boot's properties");
-            SentinelLogin.CLIENTS.add(client);
-            return client;
+            return connect(urlOf(context), properties, "Spring Boot's properties");
         } catch (InvalidArgumentException error) {
             if (error.getMessage().matches("(?s)(option `)?(prefix|collection|replicas)\\b.*")) {
                 // A URL wouldn't fix these properties.
                 throw error;
             }
-            throw new InvalidArgumentException("fencelock can't take its server from Spring Boot's properties: "
-                    + SentinelLogin.withProperties(error.getMessage()) + SET_URL);
+            String cause = error.getMessage()
+                    .replace("sentinel_user", "spring.data.redis.sentinel.username")
+                    .replace("sentinel_password", "spring.data.redis.sentinel.password");
+            throw new InvalidArgumentException(
+                    "fencelock can't take its server from Spring Boot's properties: " + cause + SET_URL);
         }
     }
 

@@ -67,8 +67,7 @@ final class HealthRegistrar implements ImportBeanDefinitionRegistrar, Environmen
         Object builder = health.getMethod("up").invoke(null);
         try {
             client.inspect("health");
-        } catch (FencelockException failure) {
-            FencelockException error = SentinelLogin.explain(client, failure);
+        } catch (FencelockException error) {
             LogFactory.getLog(HealthRegistrar.class).warn("fencelock's health check failed", error);
             builder = withDetails
                     ? builder.getClass().getMethod("down", Throwable.class).invoke(builder, error)
