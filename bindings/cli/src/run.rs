@@ -23,7 +23,7 @@ pub(crate) async fn run(url: &str, options: Run) -> Result<Exit, CliError> {
         Err(signal) => return Ok(Exit::Signal(signal)),
     };
     let end = acquire_and_run(&client, &options, signals).await;
-    client.close().await;
+    client.close_at_exit().await;
     end
 }
 

@@ -31,7 +31,7 @@ pub(crate) async fn wait(url: &str, options: &Wait) -> Result<Exit, CliError> {
         Err(signal) => return Ok(Exit::Signal(signal)),
     };
     let end = acquire_and_release(&client, options, signals).await;
-    client.close().await;
+    client.close_at_exit().await;
     end
 }
 

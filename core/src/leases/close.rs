@@ -86,21 +86,25 @@ impl ClientInner {
     /// Waits for the pending work like a close. But while a failover holds a release up, this waits
     /// for up to [`MAX_FAILOVER_WAIT`], because the lock would otherwise stay for its ttl.
     pub(crate) async fn settle_at_exit(&self) {
-        let started = Instant::now();
+        let mut until = Instant::now().plus(CLOSE_TIMEOUT);
         let patience = async {
-            let (mut until, mut extension) = (started.plus(CLOSE_TIMEOUT), None);
-            while Instant::now() < until {
-                sleep(FAILOVER_CHECK_DELAY.min(Instant::now().until(until))).await;
-                let check = async {
-                    !self.releases.is_empty()
-                        && self.backend.is_failing_over().await.unwrap_or(false)
-                };
-                if timeout(Instant::now().until(until), check).await.unwrap_or(false) {
-                    extension.get_or_insert_with(exit::extend);
+            let mut _extension = None;
+            loop {
+                sleep(FAILOVER_CHECK_DELAY).await;
+                // On a busy machine, the answer may only come after the usual time.
+                let extension = exit::extend();
+                if !self.releases.is_empty()
+                    && self.backend.is_failing_over().await.unwrap_or(false)
+                {
                     // The new primary may come just after a release has failed.
                     until = Instant::now().plus(MAX_BACKOFF + CLOSE_TIMEOUT);
+                    _extension = Some(extension);
+                }
+                if Instant::now().plus(CLOSE_TIMEOUT) > until {
+                    break;
                 }
             }
+            sleep(Instant::now().until(until)).await;
         };
         tokio::select! {
             biased;

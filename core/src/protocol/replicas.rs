@@ -14,6 +14,8 @@ use crate::protocol::instant::Instant;
 const SILENCE: Duration = Duration::from_secs(3);
 /// The longest time for which a primary is in doubt because it lacks a replica.
 pub(crate) const DOUBT: Duration = Duration::from_secs(3);
+/// The time for which the sentinels' word that no failover runs excuses a missing replica.
+const CALM_TIME: Duration = Duration::from_secs(1);
 /// The time for which a grant relies on the last report, instead of asking for another.
 const MAX_REPORT_AGE: Duration = Duration::from_millis(100);
 
@@ -84,6 +86,9 @@ pub(crate) struct ReplicaWatch {
     fall: Option<(Instant, Instant)>,
     /// The number of expected replicas that the primary lacked at the last verdict.
     missing: usize,
+    /// The time at which `missing` is forgotten, because the replica may have returned and left again.
+    /// It is only set after a doubt that has cost no pause.
+    forget_at: Option<Instant>,
     doubt_since: Option<Instant>,
     /// The first report since which the replicas are behind, and have made no progress.
     behind_since: Option<Instant>,
@@ -168,15 +173,21 @@ impl ReplicaWatch {
         {
             self.doubt_since = Some(after);
         }
+        if self.forget_at.take_if(|time| *time <= now).is_some() {
+            self.missing = 0;
+        }
         if let Some(expected) = opinion.replicas.filter(|_| self.reported_at.is_some()) {
             let missing = expected.saturating_sub(self.last.replicas);
             if missing > std::mem::replace(&mut self.missing, missing) {
                 self.doubt_since = Some(now);
             }
         }
-        let is_calm =
-            |since| opinion.backing != Backing::Failover && opinion.calm_at >= Some(since);
-        self.doubt_since.take_if(|since| is_calm(*since) || since.until(now) >= DOUBT);
+        let Some(since) = self.doubt_since else { return };
+        if opinion.backing != Backing::Failover && opinion.calm_at >= Some(since) {
+            (self.doubt_since, self.forget_at) = (None, Some(now.plus(CALM_TIME)));
+        } else if since.until(now) >= DOUBT {
+            (self.doubt_since, self.forget_at) = (None, None);
+        }
     }
 }
 

@@ -14,6 +14,8 @@ use super::fork::PerProcess;
 pub(crate) const MAX_FAILOVER_WAIT: Duration = Duration::from_secs(8);
 /// The time that an exiting thread waits for its releases, unless a failover holds them up.
 const EXIT_TIMEOUT: Duration = Duration::from_millis(500);
+/// The time that a timer has left while a client extends it.
+const EXTENSION_STEP: Duration = Duration::from_millis(100);
 const POLL_INTERVAL: Duration = Duration::from_micros(200);
 
 /// The clients that wait for a failover at an exit.
@@ -32,23 +34,22 @@ pub(crate) fn extend() -> TaskTrackerToken {
 /// client reports that it waits for a failover.
 #[derive(Debug)]
 pub struct ExitTimer {
-    limit: Duration,
-    started: Instant,
     deadline: Instant,
+    latest: Instant,
 }
 
 impl ExitTimer {
-    /// Starts a timer whose limit begins again while a client waits for a failover.
+    /// Starts a timer that only runs past its limit while a client waits for a failover.
     pub fn new(limit: Duration) -> Self {
-        let started = Instant::now();
-        ExitTimer { limit, started, deadline: started + limit }
+        let deadline = Instant::now() + limit;
+        ExitTimer { deadline, latest: deadline + MAX_FAILOVER_WAIT }
     }
 
     /// Returns the time that is left for now. Call this again before you give up.
     pub fn left(&mut self) -> Duration {
         let now = Instant::now();
         if EXTENSIONS.existing().is_some_and(|clients| !clients.is_empty()) {
-            self.deadline = now.min(self.started + MAX_FAILOVER_WAIT) + self.limit;
+            self.deadline = self.deadline.max(now + EXTENSION_STEP).min(self.latest);
         }
         self.deadline.saturating_duration_since(now)
     }

@@ -12,6 +12,7 @@ import sys
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from itertools import pairwise
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -195,3 +196,43 @@ def test_g13_a_deploy_costs_no_exclusion(
         assert delay < TTL_MS / 2000, language
         # The programs in Rust and C have no log.
         assert errors.count("closed while it holds locks") == (language not in ("rust", "c"))
+
+
+def test_g7_an_exit_during_a_failover_leaves_no_lock(
+    programs: dict[str, list[str]], tmp_path: Path
+) -> None:
+    command = [os.environ["FENCELOCK_TEST_KIT"], "serve", "replicated", "redis"]
+    pipe = subprocess.PIPE
+    with ExitStack() as stack:
+
+        def start(*command: str | Path) -> subprocess.Popen[str]:
+            process = subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True)
+            stack.enter_context(process)
+            stack.callback(process.kill)
+            return process
+
+        kit = stack.enter_context(subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True))
+        assert kit.stdin is not None and kit.stdout is not None
+        url = kit.stdout.readline().strip()
+        # The failover then outlasts the work, its release and a usual exit.
+        print("set down-after-milliseconds 6000", file=kit.stdin, flush=True)
+        assert kit.stdout.readline() == "ok\n"
+        file = tmp_path / "turns"
+        file.touch()
+        peers = [start(*programs[it], url, it, "1", file, "1", "120000", "2000") for it in programs]
+        script = 'echo ready; read -r _; echo "cli in" >>"$0"; sleep 2'
+        run = [INSTALLED / "bin" / "fencelock", "run", "--url", url, "--ttl", "120", "cli"]
+        peers.append(start(*run, "--", "sh", "-c", script, file))
+        for peer in peers:
+            assert peer.stdout is not None and peer.stdout.readline() == "ready\n"
+        for peer in peers:
+            assert peer.stdin is not None
+            peer.stdin.close()
+        while len(file.read_text().splitlines()) < len(peers):
+            time.sleep(0.01)
+        print("kill", file=kit.stdin, flush=True)
+        assert kit.stdout.readline() == "ok\n"
+        for peer in peers:
+            peer.wait(LIMIT)
+        with fencelock.connect(url) as client:
+            assert [info.name for info in client.list()] == []

@@ -62,7 +62,11 @@ impl Primary {
         let Err(RequestError::Failover(Risk::MayBeReplaced, _)) = verdict else { return verdict };
         let doubt_since = self.replicas().doubt_since();
         sentinels.hear_all(doubt_since.unwrap_or_default()).await;
-        judge()
+        let verdict = judge();
+        if let Err(RequestError::Failover(Risk::MayBeReplaced, _)) = verdict {
+            sentinels.explain_pause();
+        }
+        verdict
     }
 
     /// Records a reply to ROLE.

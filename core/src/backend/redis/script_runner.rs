@@ -322,7 +322,7 @@ impl<'a> ScriptRunner<'a> {
     ) -> Result<Arc<Connection>, RequestError> {
         use scripts::{ACQUIRE, RELEASE, RELEASE_BATCH, RENEW, TRANSFER};
         match [&ACQUIRE, &RELEASE, &RELEASE_BATCH, &RENEW, &TRANSFER].iter().any(|it| self.is(it)) {
-            true => manager.unconfirmed_connection().await,
+            true => manager.unconfirmed_connection(self.is(&RELEASE)).await,
             false => manager.connection().await,
         }
     }

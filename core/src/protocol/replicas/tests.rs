@@ -81,7 +81,11 @@ fn g1_g4_only_answers_from_after_its_start_end_a_doubt() {
     assert!(!watch.grants(1, failover, 110));
     assert!(!watch.grants(1, expecting_two(None), 115));
     assert!(watch.grants(1, expecting_two(Some(100)), 120));
-    assert!(watch.grants(1, expecting_two(None), 130));
+    assert!(watch.grants(1, expecting_two(None), 1_119));
+    // By now, the replica may have returned and become the primary.
+    assert!(!watch.grants(1, expecting_two(Some(1_100)), 1_120));
+    assert!(watch.grants(1, expecting_two(None), 4_120));
+    assert!(watch.grants(1, expecting_two(None), 60_000));
 }
 
 #[test]

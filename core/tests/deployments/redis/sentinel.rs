@@ -187,8 +187,9 @@ async fn g1_without_sentinels_a_primary_counts_only_while_its_replicas_follow_it
     let error = lock(&client, "b", LONG_TTL).try_acquire().await.unwrap_err();
     assert_eq!(error.kind().code(), "UNAVAILABLE", "{error}");
     // The request has left before the answer about its server came, so the client must undo it.
-    service.thaw_sentinels();
-    wait_until("the withdrawal", || async { !has_lock(service.primary(), "b") }).await;
+    let failed = std::time::Instant::now();
+    wait_until("the withdrawal", || async { !has_lock(service.servers[0].port(), "b") }).await;
+    assert!(failed.elapsed() < LONG_TTL / 2, "the key has expired");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -236,6 +237,7 @@ async fn g1_sentinels_that_disagree_without_a_majority_name_no_primary() {
     for text in [naming(one, new.port()), naming(other, old.port())] {
         assert!(error.to_string().contains(&text), "{error}");
     }
+    wait_until("the withdrawal", || async { !has_lock(old.port(), "a") }).await;
     assert!(!has_lock(new.port(), "a"));
     // A service that starts now waits for the sentinels to agree.
     let connecting = tokio::spawn(async move { Client::connect(&url).await });

@@ -87,6 +87,54 @@ async fn g4_a_client_follows_a_failover_although_the_only_sentinel_of_its_url_ha
     held.release().await.unwrap();
 }
 
+/// Makes the last two sentinels announce proxies, and returns those.
+async fn announce_proxies(ports: &[u16]) -> Vec<Proxy> {
+    let proxies = Vec::from_iter(ports[1..].iter().map(|port| Proxy::to(*port)));
+    for (port, proxy) in ports[1..].iter().zip(&proxies) {
+        let announced = proxy.port().to_string();
+        query::<()>(*port, &["SENTINEL", "CONFIG", "SET", "announce-port", &announced]).unwrap();
+        wait_for_list(&ports[..1], "SENTINELS", &format!("port {announced} "), 1).await;
+    }
+    proxies
+}
+
+/// Takes locks until the client has had time to hear all sentinels.
+async fn discover(client: &Client) {
+    for _ in 0..15 {
+        sleep(ms(110)).await;
+        time_of_a_lock(client).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g4_sentinels_that_keep_their_ids_are_found_at_their_new_addresses() {
+    let mut service = sentinels(1);
+    let ports = service.sentinel_ports();
+    let old_addresses = announce_proxies(&ports).await;
+    let client = warm_client(&url(&ports[..1])).await;
+    discover(&client).await;
+    let _new_addresses = announce_proxies(&ports).await;
+    old_addresses.iter().for_each(Proxy::cut);
+    // Without its replica, the primary needs two sentinels.
+    service.servers[1].kill();
+    assert!(lock(&client, "a", LONG_TTL).acquire_timeout(ms(10_000)).await.unwrap().is_held());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g1_a_load_balancer_that_moves_to_a_known_sentinel_does_not_make_it_a_majority() {
+    let service = sentinels(1);
+    let ports = service.sentinel_ports();
+    let balancer = Proxy::to(ports[0]);
+    let client = warm_client(&url(&[balancer.port()])).await;
+    discover(&client).await;
+    service.servers[1].freeze();
+    [0, 2].into_iter().for_each(|index| service.freeze_sentinel(index));
+    balancer.redirect(ports[1]);
+    balancer.close_connections();
+    let error = lock(&client, "a", LONG_TTL).acquire_timeout(ms(7_000)).await.unwrap_err();
+    assert!(error.to_string().contains("may be cut off"), "{error}");
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn g4_a_replica_that_leaves_pauses_no_grant_while_all_sentinels_reply() {
     let (mut service, ports) = with_two_replicas().await;

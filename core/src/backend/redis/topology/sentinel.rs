@@ -15,9 +15,10 @@ use redis::ConnectionAddr;
 use tokio::sync::Notify;
 
 use super::sentinel_member::Member;
-use super::sentinel_view::{self, Views};
+use super::sentinel_view::{self, Views, distinct};
 use crate::backend::redis::error::RequestError;
 use crate::backend::redis::transport::connector::Connector;
+use crate::diagnostics::ADVICE;
 use crate::protocol::replicas::Opinion;
 use crate::runtime::clock::{Instant, sleep};
 use crate::runtime::engine::Engine;
@@ -48,11 +49,30 @@ pub(crate) struct Sentinels {
 struct State {
     /// The sentinels of the URL, and then the discovered ones.
     members: Vec<Arc<Member>>,
+    /// The most sentinels that had replied at once, since the last majority. Only a majority lowers
+    /// this number, or a sentinel that is cut off would soon be its own majority.
+    most_heard: usize,
     /// The primary's address from the last successful query.
     last_primary: Option<ConnectionAddr>,
     /// The start and the end of the last query that waits for all sentinels.
     full_round: Option<(Instant, Shared<BoxFuture<'static, ()>>)>,
+    has_warned: bool,
     is_closed: bool,
+}
+
+impl State {
+    fn voters(&mut self) -> usize {
+        let (voters, heard) = count(&self.members);
+        self.most_heard = self.most_heard.max(heard);
+        self.most_heard.max(voters)
+    }
+}
+
+/// Returns the number of different sentinels with a vote, and of those that have ever replied.
+fn count(members: &[Arc<Member>]) -> (usize, usize) {
+    let views = Vec::from_iter(members.iter().filter_map(|member| member.view()));
+    let heard = distinct(&views).len();
+    (members.iter().filter(|member| member.has_vote()).count() + heard - views.len(), heard)
 }
 
 impl Sentinels {
@@ -68,7 +88,14 @@ impl Sentinels {
     /// error, because any of them may come from a partitioned sentinel that still reports the old
     /// primary.
     pub(crate) async fn primary(&self) -> Result<ConnectionAddr, RequestError> {
-        self.vote(REPLY_TIMEOUT, |_| true).await
+        self.primary_within(REPLY_TIMEOUT).await
+    }
+
+    pub(crate) async fn primary_within(
+        &self,
+        limit: Duration,
+    ) -> Result<ConnectionAddr, RequestError> {
+        self.vote(limit, |_| true).await
     }
 
     /// Works like [`primary`](Self::primary), but doesn't wait for sentinels that have just failed.
@@ -104,10 +131,25 @@ impl Sentinels {
         primary: &ConnectionAddr,
         started: Instant,
     ) -> (Opinion, Option<String>) {
-        let members = &self.state().members;
-        let all = members.iter().filter_map(|member| member.view()).collect();
-        let voters = members.iter().filter(|member| member.has_vote()).count();
-        Views { all, listed: self.listed, voters }.opinion(primary, started)
+        let mut state = self.state();
+        let all = state.members.iter().filter_map(|member| member.view()).collect();
+        let (listed, voters) = (count(&state.members[..self.listed]).0, state.voters());
+        Views { all, listed, voters }.opinion(primary, started)
+    }
+
+    /// Logs once if a pause may be needless, because the sentinels don't tell which servers are dead.
+    pub(crate) fn explain_pause(&self) {
+        let mut state = self.state();
+        let mut views = state.members.iter().filter_map(|member| member.view());
+        if views.any(|view| view.peers.is_none()) && !std::mem::replace(&mut state.has_warned, true)
+        {
+            drop(state);
+            tracing::warn!(
+                target: ADVICE,
+                "grants pause for up to 3 s, because a replica is missing and the sentinels don't list \
+                 their members; give their user +sentinel|myid +sentinel|sentinels +sentinel|replicas"
+            );
+        }
     }
 
     /// Returns true if the last query has named another primary.
@@ -153,25 +195,24 @@ impl Sentinels {
     ) -> Result<ConnectionAddr, RequestError> {
         let engine = Engine::current().map_err(|_| RequestError::RuntimeShutDown)?;
         let (members, limit) = (self.state().members.clone(), self.limit(limit));
-        let (mut replies, mut awaited, mut voters) = (FuturesUnordered::new(), 0, 0);
+        let (mut replies, mut awaited) = (FuturesUnordered::new(), 0);
         for member in members.into_iter().filter(|it| it.has_vote() || !it.has_just_failed()) {
-            let (has_vote, is_listed) = (member.has_vote(), member.announced_id.is_none());
-            let is_awaited = waits_for(&member);
-            let reply = member.spawn_query(engine, limit);
-            (awaited, voters) = (awaited + usize::from(is_awaited), voters + usize::from(has_vote));
-            replies.push(reply.map(move |reply| (is_awaited, has_vote, is_listed, reply)));
+            let (is_awaited, is_listed) = (waits_for(&member), member.announced_id.is_none());
+            awaited += usize::from(is_awaited);
+            replies
+                .push(member.spawn_query(engine, limit).map(move |it| (is_awaited, is_listed, it)));
         }
         let (mut votes, mut last_error, mut has_timed_out) = (Vec::new(), None, false);
         while awaited > 0
-            && let Some((is_awaited, had_vote, is_listed, reply)) = replies.next().await
+            && let Some((is_awaited, is_listed, reply)) = replies.next().await
         {
             awaited -= usize::from(is_awaited);
             match reply {
                 Some(Ok(view)) => {
-                    let primary = view.primary.clone();
-                    voters += usize::from(!had_vote);
+                    let (primary, voters) = (view.primary.clone(), self.state().voters());
                     votes.push(view);
-                    if votes.iter().filter(|vote| vote.primary == primary).count() * 2 > voters {
+                    if distinct(votes.iter().filter(|it| it.primary == primary)).len() * 2 > voters
+                    {
                         return Ok(self.accept(primary, true));
                     }
                 }
@@ -202,6 +243,9 @@ impl Sentinels {
         if !state.is_closed {
             self.discover(&mut state.members, &primary, has_majority);
         }
+        if has_majority {
+            state.most_heard = 0;
+        }
         state.last_primary = Some(primary.clone());
         drop(state);
         self.named.notify_waiters();
@@ -210,8 +254,8 @@ impl Sentinels {
 
     /// Makes the discovered members follow the lists of the sentinels that name `primary`.
     ///
-    /// A member only loses its vote with a majority, or a sentinel that is cut off would soon be
-    /// its own majority. No sentinel may vote twice, so one without an id prevents the discovery.
+    /// Without a majority, a silent member may only be cut off, so it stays unless it has moved.
+    /// No sentinel may vote twice, so one without an id prevents the discovery.
     fn discover(
         &self,
         members: &mut Vec<Arc<Member>>,
@@ -223,14 +267,16 @@ impl Sentinels {
         let recent = |member: &Arc<Member>| member.view().filter(|view| view.is_recent(now));
         let views = Vec::from_iter(members.iter().filter_map(recent));
         let agreeing = views.iter().filter(|view| view.primary == *primary);
-        let peers = agreeing.flat_map(|view| view.lists.peers.iter().flatten());
+        let peers = agreeing.flat_map(|view| view.peers.as_deref().unwrap_or_default());
         let peers =
             Vec::from_iter(peers.filter(|it| it.is_live && !is_listed(&it.id, &it.address)));
         members.retain(|member| {
             let Some(id) = &member.announced_id else { return true };
             let is_announced = peers.iter().any(|it| it.id == *id && it.address == member.address);
-            let keeps_vote = recent(member).is_some() || member.has_vote() && !has_majority;
-            is_announced || keeps_vote && !is_listed(id, &member.address)
+            let may_return =
+                member.has_vote() && !has_majority && peers.iter().all(|it| it.id != *id);
+            is_announced
+                || (recent(member).is_some() || may_return) && !is_listed(id, &member.address)
         });
         for peer in peers {
             let is_member = members.iter().any(|it| it.announced_id.as_ref() == Some(&peer.id));

@@ -99,7 +99,7 @@ impl Member {
 
     async fn query(&self) -> Result<Arc<View>, RequestError> {
         let sent = Instant::now();
-        let known = self.view().filter(|it| it.lists.asked_at.until(sent) < FULL_QUERY_INTERVAL);
+        let known = self.view().filter(|it| it.listed_at.until(sent) < FULL_QUERY_INTERVAL);
         let questions = [
             ("MYID", known.as_ref().is_none_or(|view| view.id.is_some())),
             ("MASTER", known.as_ref().is_none_or(|view| view.has_state())),

@@ -1,7 +1,9 @@
 //! Reads the sentinels' replies, and adds them up: which server is the primary, and may a write on
 //! it count?
 
+use std::cmp::Reverse;
 use std::collections::HashMap;
+use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,6 +31,20 @@ impl Fields {
 
     fn has_flag(&self, flag: &str) -> bool {
         self.text("flags").split(',').any(|it| it == flag)
+    }
+
+    fn number<T: FromStr>(&self, name: &str) -> Option<T> {
+        self.text(name).parse().ok()
+    }
+
+    fn to_peer(&self) -> Peer {
+        let address = ConnectionAddr::Tcp(self.text("ip").into(), self.number("port").unwrap_or(0));
+        Peer { id: self.text("runid").into(), address, is_live: !self.has_flag("s_down") }
+    }
+
+    /// Returns true for a replica that is alive, and was following its primary when last asked.
+    fn is_following(&self) -> bool {
+        !self.has_flag("s_down") && self.text("master-link-status") != "err"
     }
 
     fn list(reply: Option<Value>) -> Option<impl Iterator<Item = Fields>> {
@@ -68,38 +84,16 @@ pub(super) struct View {
     is_in_touch: bool,
     /// The sentinel's step towards a failover, and the time since which the client has seen it.
     step: Option<(String, Instant)>,
-    pub(super) lists: Arc<Lists>,
-    /// The numbers of the other sentinels and of the replicas, which include the dead ones.
-    counts: [Option<usize>; 2],
-}
-
-/// A sentinel's lists, which are `None` if it rejects the command.
-#[derive(Default)]
-pub(super) struct Lists {
-    pub(super) asked_at: Instant,
-    pub(super) peers: Option<Vec<Peer>>,
-    /// The number of replicas that are alive, and were following the primary when last asked.
+    /// The time at which the client has last asked for the lists of sentinels and replicas.
+    pub(super) listed_at: Instant,
+    /// The other sentinels, unless this one rejects the command.
+    pub(super) peers: Option<Arc<[Peer]>>,
+    /// The number of other sentinels, including the dead ones.
+    peer_count: Option<usize>,
+    /// The number of sentinels that can declare the primary dead.
+    quorum: Option<usize>,
+    /// The number of replicas that `primary` should have.
     replicas: Option<usize>,
-}
-
-impl Lists {
-    fn new(asked_at: Instant, [peers, replicas]: [Option<Value>; 2]) -> Self {
-        let peer = |it: Fields| Peer {
-            id: it.text("runid").into(),
-            address: ConnectionAddr::Tcp(
-                it.text("ip").into(),
-                it.text("port").parse().unwrap_or(0),
-            ),
-            is_live: !it.has_flag("s_down"),
-        };
-        let follows =
-            |it: &Fields| !it.has_flag("s_down") && it.text("master-link-status") != "err";
-        Lists {
-            asked_at,
-            peers: Fields::list(peers).map(|list| list.map(peer).collect()),
-            replicas: Fields::list(replicas).map(|list| list.filter(follows).count()),
-        }
-    }
 }
 
 impl View {
@@ -122,20 +116,32 @@ impl View {
         let previous =
             previous.filter(|view| view.id == id && view.asked_at.until(asked_at) < MAX_STEP_GAP);
         let same_step = previous.and_then(|it| it.step.clone()).filter(|it| Some(&*it.0) == step);
-        let pong_age = state.text("last-ok-ping-reply").parse().unwrap_or(0);
+        let pong_age = state.number("last-ok-ping-reply").unwrap_or(0);
+        let (listed_at, peers, replicas) = match (replies.lists, previous) {
+            (Some([peers, replicas]), _) => {
+                let peers = Fields::list(peers).map(|all| all.map(|it| it.to_peer()).collect());
+                let count =
+                    Fields::list(replicas).map(|all| all.filter(Fields::is_following).count());
+                (asked_at, peers, count.or(state.number("num-slaves")))
+            }
+            (None, Some(view)) => (view.listed_at, view.peers.clone(), view.replicas),
+            (None, None) => Default::default(),
+        };
+        let lists_old_replicas = has_promoted
+            || listed_at < asked_at && previous.is_some_and(|it| it.primary != primary);
         View {
             sentinel,
             id,
             asked_at,
             primary,
-            epoch: state.text("config-epoch").parse().ok(),
+            epoch: state.number("config-epoch"),
             is_in_touch: has_promoted || pong_age < MAX_PONG_AGE_MS,
             step: same_step.or_else(|| Some((step?.to_owned(), asked_at))),
-            lists: match replies.lists {
-                Some(lists) => Arc::new(Lists::new(asked_at, lists)),
-                None => previous.map_or_default(|view| view.lists.clone()),
-            },
-            counts: ["num-other-sentinels", "num-slaves"].map(|it| state.text(it).parse().ok()),
+            listed_at,
+            peers,
+            peer_count: state.number("num-other-sentinels"),
+            quorum: state.number("quorum"),
+            replicas: replicas.map(|count| if lists_old_replicas { 0 } else { count }),
         }
     }
 
@@ -153,10 +159,20 @@ impl View {
         self.step.as_ref().is_some_and(|(_, since)| since.until(self.asked_at) < DOUBT)
     }
 
+    /// Returns true if the sentinel reaches its primary, and the two aren't cut off from a quorum of
+    /// other sentinels. The client may be unable to ask those, as behind NAT.
+    fn vouches(&self) -> bool {
+        let Some((peers, quorum)) = self.peers.as_ref().zip(self.quorum) else {
+            return self.is_in_touch;
+        };
+        let live = peers.iter().filter(|peer| peer.is_live).count();
+        self.is_in_touch && (live + 1 >= quorum || peers.len() - live < quorum)
+    }
+
     /// Returns true if `other` shows that this sentinel has missed a failover, or is left over from
     /// another deployment. Without such a sign, the primary may just have died after its promotion.
     fn is_outdated_by(&self, other: &View) -> bool {
-        let ids = self.id.as_ref().zip(other.lists.peers.as_ref());
+        let ids = self.id.as_ref().zip(other.peers.as_ref());
         let is_stranger = ids.is_some_and(|(id, peers)| peers.iter().all(|peer| peer.id != *id));
         !self.is_in_touch && other.is_in_touch && (is_stranger || other.epoch > self.epoch)
     }
@@ -164,8 +180,8 @@ impl View {
     /// Returns true if `heard`, which includes this view, covers each sentinel that may be alive.
     /// The URL has `listed` addresses, whose sentinels may not have met each other yet.
     fn misses_no_peer(&self, heard: &[&View], listed: usize) -> bool {
-        let Some(peers) = &self.lists.peers else {
-            return heard.len() >= listed && self.counts[0].is_some_and(|it| it < heard.len());
+        let Some(peers) = &self.peers else {
+            return heard.len() >= listed && self.peer_count.is_some_and(|it| it < heard.len());
         };
         let is_heard = |peer: &&Peer| heard.iter().any(|it| it.id.as_ref() == Some(&peer.id));
         let (live, dead): (Vec<_>, Vec<_>) = peers.iter().partition(|peer| peer.is_live);
@@ -190,10 +206,18 @@ fn naming(view: &View) -> String {
     format!("the sentinel at {} names {}", view.sentinel, view.primary)
 }
 
+/// Returns the newest view of each sentinel, because a load balancer may lead to a known one.
+pub(super) fn distinct<'a>(views: impl IntoIterator<Item = &'a Arc<View>>) -> Vec<&'a View> {
+    let mut views = Vec::from_iter(views.into_iter().map(Arc::as_ref));
+    views.sort_by_key(|view| (&view.id, Reverse(view.asked_at)));
+    views.dedup_by(|one, other| one.id.is_some() && one.id == other.id);
+    views
+}
+
 /// The last views of a client's sentinels.
 pub(super) struct Views {
     pub(super) all: Vec<Arc<View>>,
-    /// The number of addresses in the URL.
+    /// The number of sentinels in the URL.
     pub(super) listed: usize,
     /// The number of sentinels with a vote: those of the URL, and the others that have ever replied.
     pub(super) voters: usize,
@@ -207,9 +231,9 @@ impl Views {
         primary: &ConnectionAddr,
         started: Instant,
     ) -> (Opinion, Option<String>) {
-        let recent = self.all.iter().map(Arc::as_ref).filter(|view| view.is_recent(started));
-        let (agreeing, others): (Vec<_>, Vec<_>) =
-            recent.clone().partition(|view| view.primary == *primary);
+        let recent = distinct(self.all.iter().filter(|view| view.is_recent(started)));
+        let (agreeing, others): (Vec<&View>, Vec<_>) =
+            recent.iter().partition(|view| view.primary == *primary);
         let epoch = agreeing.iter().filter_map(|view| view.epoch).max();
         // Only the leader of a failover knows about it, until the others get its next hello message.
         let successor =
@@ -219,20 +243,18 @@ impl Views {
             Some(format!("the sentinel at {} is replacing {primary}", leader.sentinel))
         });
         // Half is enough, because the others then lack the majority that a failover needs.
-        let backing = match agreeing.iter().filter(|view| view.is_in_touch).count() * 2 {
+        let backing = match agreeing.iter().filter(|view| view.vouches()).count() * 2 {
             _ if reason.is_some() => Backing::Failover,
             doubled if doubled >= self.voters => Backing::Majority,
             _ => Backing::Minority,
         };
-        let mut heard = Vec::from_iter(recent.filter(|view| view.has_state()));
-        heard.sort_by_key(|view| &view.id);
-        heard.dedup_by(|one, other| one.id.is_some() && one.id == other.id);
+        let heard = Vec::from_iter(recent.into_iter().filter(|view| view.has_state()));
         let is_calm =
             |view: &&View| view.step.is_none() && view.misses_no_peer(&heard, self.listed);
         let is_calm = !agreeing.is_empty() && agreeing.iter().all(is_calm);
         let opinion = Opinion {
             backing,
-            replicas: agreeing.iter().filter_map(|it| it.lists.replicas.or(it.counts[1])).max(),
+            replicas: agreeing.iter().filter_map(|it| it.replicas).max(),
             calm_at: heard.iter().map(|view| view.asked_at).min().filter(|_| is_calm),
         };
         (opinion, reason)

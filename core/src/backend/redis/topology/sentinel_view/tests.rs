@@ -55,6 +55,12 @@ fn g1_a_majority_must_name_the_primary_and_be_in_touch_with_it() {
 }
 
 #[test]
+fn g1_one_sentinel_behind_two_addresses_has_one_vote() {
+    let views = [member(7, 1, "", &[8, 9]), member(7, 1, "", &[8, 9])];
+    assert_eq!(opinion(views, 3).0.backing, Backing::Minority);
+}
+
+#[test]
 fn g4_one_of_two_sentinels_is_enough() {
     assert_eq!(opinion([view(1, "")], 2).0.backing, Backing::Majority);
 }
@@ -103,7 +109,7 @@ fn g1_g4_the_sentinels_are_only_calm_if_each_live_one_is_heard() {
         ("one unheard", vec![of(7, &[8, 9]), of(8, &[7])], 1, false),
         ("one dead", vec![of(7, &[8, -9]), of(8, &[7, -9])], 3, true),
         ("one dead for only one", vec![of(7, &[8, -9]), of(8, &[7, 9])], 1, false),
-        ("one twice", vec![of(7, &[]), of(7, &[])], 2, false),
+        ("one twice", vec![of(7, &[8]), of(7, &[8])], 1, false),
         ("one silent that none has met", vec![of(7, &[8]), of(8, &[7])], 3, false),
         (
             "one old",
@@ -139,6 +145,29 @@ fn g4_no_dead_or_detached_replica_is_expected() {
         let replies = Replies { id: None, state, lists };
         let view = View::new(address(7), NOW, address(1), replies, None);
         assert_eq!(opinion([view], 1).0.replicas, Some(expected));
+    }
+}
+
+#[test]
+fn g4_a_new_primary_need_not_have_the_replicas_of_the_old_one() {
+    let listed = |state| {
+        let replies = Replies { id: None, state: Some(words(state)), lists: Some([None, None]) };
+        View::new(address(7), NOW, address(1), replies, None)
+    };
+    let (old, later) = (listed("num-slaves 2"), NOW.plus(Duration::from_millis(100)));
+    let next = |port| View::new(address(7), later, address(port), Replies::default(), Some(&old));
+    assert_eq!([next(1).replicas, next(2).replicas], [Some(2), Some(0)]);
+    assert_eq!(listed("num-slaves 2 failover-state reconf_slaves").replicas, Some(0));
+}
+
+#[test]
+fn g1_the_only_sentinel_in_reach_is_no_majority_once_it_has_lost_a_quorum_of_others() {
+    for (peers, expected) in [
+        (&[-8, -9][..], Backing::Minority),
+        (&[8, -9, -10], Backing::Majority),
+        (&[-8], Backing::Majority),
+    ] {
+        assert_eq!(opinion([member(7, 1, "quorum 2", peers)], 1).0.backing, expected, "{peers:?}");
     }
 }
 
