@@ -84,7 +84,8 @@ impl ClientInner {
     }
 
     /// Waits for the pending work like a close. But while a failover holds a release up, this waits
-    /// for up to [`MAX_FAILOVER_WAIT`], because the lock would otherwise stay for its ttl.
+    /// for up to [`MAX_FAILOVER_WAIT`], because the lock would otherwise stay for its ttl. A withdrawal
+    /// counts too, because its waiter may have got the lock just before the failover.
     pub(crate) async fn settle_at_exit(&self) {
         let mut until = Instant::now().plus(CLOSE_TIMEOUT);
         let patience = async {
@@ -93,9 +94,7 @@ impl ClientInner {
                 sleep(FAILOVER_CHECK_DELAY).await;
                 // On a busy machine, the answer may only come after the usual time.
                 let extension = exit::extend();
-                if !self.releases.is_empty()
-                    && self.backend.is_failing_over().await.unwrap_or(false)
-                {
+                if self.backend.is_failing_over().await.unwrap_or(false) {
                     // The new primary may come just after a release has failed.
                     until = Instant::now().plus(MAX_BACKOFF + CLOSE_TIMEOUT);
                     _extension = Some(extension);
