@@ -19,6 +19,9 @@ NAMES = ["a", "b", "c", "d"]
 SLOW_NAMES = NAMES[:2]
 # The seconds after which a short-lived worker is replaced.
 CHURN_INTERVAL = 2
+# The seconds that a stopping worker gives its waiting threads. Without them, Redisson often shuts
+# down just as it gets a lock, and the ttl of that lock hides the cost of the fault.
+LINGER = 2
 
 
 class Run[W: Worker](ABC):
@@ -103,9 +106,13 @@ class SentinelRun(Run[Worker]):
         super().__init__("Redisson", stack)
 
     def start_worker(self, library: str) -> Worker:
+        worker: Worker
         if library == "Redisson":
-            return HostedWorker(self.jvm, self.events[library])
-        return ProcessWorker("fencelock-with", self.servers.url, self.events[library])
+            worker = HostedWorker(self.jvm, self.events[library])
+        else:
+            worker = ProcessWorker("fencelock-with", self.servers.url, self.events[library])
+        worker.send(f"linger {LINGER}")
+        return worker
 
     def replace_pairs(self, count: int) -> None:
         """Tells the last workers to stop, and starts their successors at once."""

@@ -7,6 +7,7 @@ Each input line is a request:
   acquire NAME   a new thread takes the lock once
   try NAME       the same without waiting; the name is free, so "busy" is a failure
   slow NAME      a block that is running now takes 10 s longer
+  linger SECONDS at the end of the input, the threads that wait get this time to finish
 
 Each output line is an event: MICROSECONDS enter|exit|released|lost|failed NAME [ERROR].
 At the end of its input, the worker finishes its running blocks. It then exits normally, although
@@ -133,13 +134,21 @@ class Worker:
         self.is_stopping = self.is_exiting = False
 
     def run(self) -> None:
+        threads, linger = [], 0
         for line in sys.stdin:
             request, name = line.split()
             if request == "slow":
                 self.slow.add(name)
+            elif request == "linger":
+                linger = int(name)
             else:
-                threading.Thread(target=self.take_turns, args=(request, name), daemon=True).start()
+                thread = threading.Thread(target=self.take_turns, args=(request, name), daemon=True)
+                thread.start()
+                threads.append(thread)
         self.is_stopping = True
+        deadline = time.monotonic() + linger
+        for thread in threads:
+            thread.join(max(0, deadline - time.monotonic()))
         while self.held:
             time.sleep(0.001)
         self.is_exiting = True

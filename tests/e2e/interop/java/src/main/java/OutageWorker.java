@@ -7,6 +7,7 @@ import java.util.Set;
 import java.util.concurrent.Callable;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Executors;
+import java.util.concurrent.TimeUnit;
 
 /** The worker of tests/chaos/outages/worker.py, for the locks in Java. */
 final class OutageWorker {
@@ -45,16 +46,21 @@ final class OutageWorker {
         var client = connectWithRetries(connect);
         var threads = Executors.newCachedThreadPool();
         var input = new Scanner(requests);
+        int linger = 0;
         while (input.hasNext()) {
             var request = input.next();
             var name = input.next();
             if (request.equals("slow")) {
                 slow.add(name);
+            } else if (request.equals("linger")) {
+                linger = Integer.parseInt(name);
             } else {
                 threads.submit(() -> takeTurns(client, request, name));
             }
         }
         isStopping = true;
+        threads.shutdown();
+        threads.awaitTermination(linger, TimeUnit.SECONDS);
         while (!held.isEmpty()) {
             Thread.sleep(1);
         }
