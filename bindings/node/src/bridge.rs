@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use fencelock::Result;
 use fencelock::engine::EventLoop;
 use fencelock_shared::operation::{self, BoxedOperation};
-use fencelock_shared::{OpenClient, Output, Runtime};
+use fencelock_shared::{OpenClient, Output, Runtime, runtime};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use napi::bindgen_prelude::{Either6, Function, FunctionRef, Unknown};
