@@ -86,12 +86,10 @@ impl WatchList {
         self.changed.notify_one();
     }
 
-    #[cfg(feature = "mongodb")]
     pub(super) fn names(&self) -> Vec<Name> {
         self.state().names.keys().cloned().collect()
     }
 
-    #[cfg(feature = "mongodb")]
     pub(super) fn is_empty(&self) -> bool {
         self.state().names.is_empty()
     }

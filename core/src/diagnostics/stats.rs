@@ -36,6 +36,33 @@ pub struct Stats {
     pub revoked: u64,
     /// The number of failed renewals. On ZooKeeper, a broken connection counts once for each lease.
     pub renewal_failures: u64,
+    /// Tells for each protection if it is off now, because the server or the user lacks a command:
+    /// `failover`, `restart`, `notice` and `handover`. All groups of a client have the same values.
+    pub unprotected: BTreeMap<&'static str, bool>,
+    /// The time in which the client's grants paused for safety, as after a restart of Redis.
+    /// Concurrent waits count once, and all groups of a client have the same value.
+    pub paused_time: Duration,
+}
+
+/// A protection that needs a command without which locks still work.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Protection {
+    /// A grant waits for a replica.
+    Failover,
+    /// Holders go first after a restart, and keep rivals out after an eviction.
+    Restart,
+    /// A holder finds out about a deleted lock at once.
+    Notice,
+    /// A message wakes the next waiter.
+    Handover,
+}
+
+impl Protection {
+    pub(crate) const ALL: [Self; 4] = [Self::Failover, Self::Restart, Self::Notice, Self::Handover];
+
+    pub(crate) fn label(self) -> &'static str {
+        ["failover", "restart", "notice", "handover"][self as usize]
+    }
 }
 
 /// A histogram of durations.

@@ -4,11 +4,11 @@
 //! derived when the statistics are read.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use crate::diagnostics::stats::{BUCKET_BOUNDS_MS, Bucket, Histogram, Stats};
+use crate::diagnostics::stats::{BUCKET_BOUNDS_MS, Bucket, Histogram, Protection, Stats};
 use crate::error::{Error, ErrorKind};
 use crate::runtime::clock::Instant;
 
@@ -97,6 +97,43 @@ impl Counters {
             expired: load(&self.losses[LossReason::Expired as usize]),
             revoked: load(&self.losses[LossReason::Revoked as usize]),
             renewal_failures: load(&self.renewal_failures),
+            unprotected: BTreeMap::new(),
+            paused_time: Duration::ZERO,
+        }
+    }
+}
+
+/// The statistics counters that concern a whole client.
+#[derive(Debug, Default)]
+pub(crate) struct ClientCounters {
+    /// The number of active fallbacks, by [`Protection`].
+    fallbacks: [AtomicI32; Protection::ALL.len()],
+    /// The length of all pauses, and the end of the last one, which may lie ahead.
+    pauses: Mutex<(Duration, Instant)>,
+}
+
+impl ClientCounters {
+    pub(crate) fn record_fallback(&self, protection: Protection, is_active: bool) {
+        let change = if is_active { 1 } else { -1 };
+        self.fallbacks[protection as usize].fetch_add(change, Ordering::Relaxed);
+    }
+
+    /// Records the part of a pause that follows all earlier ones.
+    pub(crate) fn record_pause(&self, start: Instant, end: Instant) {
+        let (total, last_end) = &mut *self.pauses.lock().unwrap_or_else(PoisonError::into_inner);
+        *total += start.max(*last_end).until(end);
+        *last_end = end.max(*last_end);
+    }
+
+    /// Adds these counters to the groups' statistics. A closed client lacks nothing, so that its
+    /// alert ends.
+    pub(crate) fn add_to(&self, groups: &mut [Stats], is_closed: bool) {
+        let (total, last_end) = *self.pauses.lock().unwrap_or_else(PoisonError::into_inner);
+        let paused_time = total.saturating_sub(Instant::now().until(last_end));
+        let is_off = |it| !is_closed && self.fallbacks[it as usize].load(Ordering::Relaxed) > 0;
+        let unprotected = Protection::ALL.map(|it| (it.label(), is_off(it)));
+        for stats in groups {
+            (stats.unprotected, stats.paused_time) = (unprotected.into(), paused_time);
         }
     }
 }
@@ -197,6 +234,24 @@ mod tests {
         let bounds: Vec<_> = filled.iter().map(|bucket| bucket.up_to).collect();
         let ms = |millis| Some(Duration::from_millis(millis));
         assert_eq!(bounds, [ms(1), ms(2), ms(1_800_000), None]);
+    }
+
+    #[test]
+    fn overlapping_pauses_count_once_and_only_up_to_now() {
+        let (client, groups) = (ClientCounters::default(), GroupCounters::default());
+        groups.counters_for(None, "a");
+        let paused_time = || {
+            let mut stats = groups.snapshot();
+            client.add_to(&mut stats, false);
+            stats[0].paused_time
+        };
+        let at = Instant::from_nanos;
+        for (start, end) in [(0, 3), (1, 2), (2, 5), (7, 8)] {
+            client.record_pause(at(start), at(end));
+        }
+        assert_eq!(paused_time(), Duration::from_nanos(6));
+        client.record_pause(Instant::now(), Instant::now().plus(Duration::from_secs(3_600)));
+        assert!(paused_time() < Duration::from_secs(60));
     }
 
     #[test]

@@ -9,6 +9,7 @@ use futures_util::task::AtomicWaker;
 use super::registry::Registry;
 use super::watchdog::log_renewal_failure;
 use crate::backend::EventSink;
+use crate::diagnostics::stats::Protection;
 use crate::error::Error;
 use crate::protocol::lease::{Event, Report};
 use crate::protocol::owner::OwnerId;
@@ -48,6 +49,14 @@ impl EventSink for Registry {
         // If the waiter hasn't processed its grant yet, there is no lease to mark as lost. Its
         // first renewal then detects the revocation.
         self.report(owner, Event::Revoked);
+    }
+
+    fn on_fallback(&self, protection: Protection, is_active: bool) {
+        self.counters.record_fallback(protection, is_active);
+    }
+
+    fn on_pause(&self, start: Instant, end: Instant) {
+        self.counters.record_pause(start, end);
     }
 }
 

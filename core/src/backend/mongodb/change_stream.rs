@@ -17,7 +17,9 @@ use super::error::RequestError;
 use super::login::Pool;
 use super::monitor::LockMonitor;
 use super::pipeline::to_millis;
+use crate::backend::fallback::{Fallback, RETRY_INTERVAL};
 use crate::diagnostics::ADVICE;
+use crate::diagnostics::stats::Protection;
 use crate::name::Name;
 
 /// The time that the server waits for events before it replies to `getMore`.
@@ -33,30 +35,35 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 const REOPEN_DELAY: Duration = Duration::from_millis(250);
 /// The further delay after a failure while only holders want events, which spares a slow server.
 const HOLDERS_RETRY_DELAY: Duration = Duration::from_secs(5);
-/// The delay before trying again after the server has rejected the change stream.
-const REJECTED_STREAM_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 /// Keeps a stream open while waiters or holders want events, until `closed` is cancelled.
 ///
 /// Don't drop this future. Only the server's reply names a new cursor, and a cursor that isn't
 /// killed occupies megabytes on the server for ten minutes.
 pub(super) async fn run(monitor: &LockMonitor, closed: &CancellationToken) {
+    let fallbacks = [Protection::Handover, Protection::Notice]
+        .map(|protection| Fallback::new("changeStream", protection, monitor.events.clone()));
+    let [handover, notice] = &fallbacks;
     while closed.run_until_cancelled(monitor.events_wanted()).await.is_some() {
         let mut delay = REOPEN_DELAY;
-        if let Err(cause) = open_and_read(monitor, closed).await {
+        if let Err(cause) = open_and_read(monitor, closed, &fallbacks).await {
             let error = monitor.store.translate_error(&cause);
             if cause.is_standalone_server() {
                 return;
             }
             let has_waiters = monitor.waiters().wants_events();
-            if cause.is_change_stream_rejected() && has_waiters {
-                tracing::warn!(target: ADVICE, %error, "cannot watch the collection; waiters poll it instead");
-                delay = REJECTED_STREAM_RETRY_DELAY;
+            let is_rejected = cause.is_change_stream_rejected();
+            if is_rejected {
+                notice.begin();
+            }
+            if is_rejected && has_waiters {
+                if handover.begin() {
+                    tracing::warn!(target: ADVICE, %error, "cannot watch the collection; waiters poll it instead");
+                }
+                delay = RETRY_INTERVAL;
             } else {
                 tracing::debug!(%error, "no change stream");
-                let is_rejected = cause.is_change_stream_rejected();
-                let pause =
-                    if is_rejected { REJECTED_STREAM_RETRY_DELAY } else { HOLDERS_RETRY_DELAY };
+                let pause = if is_rejected { RETRY_INTERVAL } else { HOLDERS_RETRY_DELAY };
                 closed.run_until_cancelled(timeout(pause, monitor.handovers_wanted())).await;
             }
         }
@@ -81,8 +88,10 @@ async fn open(monitor: &LockMonitor) -> Result<ChangeStream<'_>, RequestError> {
 async fn open_and_read(
     monitor: &LockMonitor,
     closed: &CancellationToken,
+    fallbacks: &[Fallback],
 ) -> Result<(), RequestError> {
     let mut stream = open(monitor).await?;
+    fallbacks.iter().for_each(Fallback::end);
     monitor.waiters().has_stream = true;
     monitor.holders.names().iter().for_each(|name| monitor.holders.mark_changed(name));
     let result = stream.read_events(closed).await;

@@ -2,7 +2,7 @@
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use redis::{Value, cmd, from_redis_value};
+use redis::{Cmd, Value, cmd, from_redis_value};
 
 use super::error::{RequestError, mentions_missing_command, mentions_missing_permission};
 use super::guarantees::ServerInfo;
@@ -23,27 +23,16 @@ impl RedisInner {
     /// Connects, and checks the server's version and the user's permissions. In a cluster, this
     /// checks each primary. The caller must apply a timeout.
     pub(super) async fn handshake(&self) -> Result<()> {
-        let cluster = match &self.route {
-            Route::Single(manager) => {
-                let checked = self.check_server(manager, None).await;
-                // The URL is right if its sentinels name a primary, even a dead one.
-                let is_named = manager.has_named_primary();
-                return checked.map_err(|it| if is_named { it.mark_failover() } else { it });
-            }
-            Route::Cluster(cluster) => cluster,
-        };
-        let primaries = retry_until_reply(|| cluster.primaries())
+        if let Route::Single(manager) = &self.route {
+            let checked = self.check_server(manager, None).await;
+            // The URL is right if its sentinels name a primary, even a dead one.
+            let is_named = manager.has_named_primary();
+            return checked.map_err(|it| if is_named { it.mark_failover() } else { it });
+        }
+        let primaries = retry_until_reply(|| self.servers_of_prefix())
             .await
             .map_err(|error| self.server.translate_error(&error))?;
-        if self.prefix.has_hash_tag() {
-            // The prefix puts all keys in one slot, so only the node of that slot needs a check.
-            let slot = slot(self.prefix.permission_test_key(None).as_bytes());
-            let manager = cluster.manager_for_slot(slot).await;
-            let manager = manager.map_err(|error| self.server.translate_error(&error))?;
-            return self.check_server(&manager, None).await;
-        }
-        let checks =
-            primaries.iter().map(|(manager, slot)| self.check_server(manager, Some(*slot)));
+        let checks = primaries.iter().map(|(manager, slot)| self.check_server(manager, *slot));
         let mut checks: FuturesUnordered<_> = checks.collect();
         // One reachable node is enough, because a failover may soon replace an unavailable node.
         // Any other kind of error is permanent and fails the handshake.
@@ -60,16 +49,37 @@ impl RedisInner {
         last_error.filter(|_| !is_any_up).map_or(Ok(()), Err)
     }
 
+    /// Returns the primaries that can have keys of the prefix, each with its first slot if keys need one.
+    pub(super) async fn servers_of_prefix(
+        &self,
+    ) -> Result<Vec<(ConnectionManager, Option<u16>)>, RequestError> {
+        Ok(match &self.route {
+            Route::Single(manager) => vec![(manager.clone(), None)],
+            // The prefix puts all keys in one slot.
+            Route::Cluster(cluster) if self.prefix.has_hash_tag() => {
+                let slot = slot(self.prefix.permission_test_key(None).as_bytes());
+                vec![(cluster.manager_for_slot(slot).await?, None)]
+            }
+            Route::Cluster(cluster) => {
+                let primaries = cluster.primaries().await?.into_iter();
+                primaries.map(|(manager, slot)| (manager, Some(slot))).collect()
+            }
+        })
+    }
+
+    /// Returns the script call that lists the commands which a server rejects.
+    pub(super) fn permission_test(&self, slot: Option<u16>) -> Cmd {
+        let mut call = scripts::CHECK_PERMISSIONS.call(1);
+        call.arg(self.prefix.permission_test_key(slot)).arg(self.prefix.channel(self.client));
+        scripts::CHECK_PERMISSIONS.to_eval_with_source(&call)
+    }
+
     /// Checks one server. A node of a cluster needs its first `slot`.
     async fn check_server(&self, manager: &ConnectionManager, slot: Option<u16>) -> Result<()> {
-        let mut permissions = scripts::CHECK_PERMISSIONS.call(1);
-        permissions
-            .arg(self.prefix.permission_test_key(slot))
-            .arg(self.prefix.channel(self.client));
         let (key, replica_commands) = (self.prefix.run_key(slot), self.replica_commands());
         let mut commands = redis::pipe();
         commands.add_command(self.runs.question(&key, true));
-        commands.add_command(scripts::CHECK_PERMISSIONS.to_eval_with_source(&permissions));
+        commands.add_command(self.permission_test(slot));
         for words in replica_commands {
             commands.cmd(words[0]).arg(&words[1..]);
         }

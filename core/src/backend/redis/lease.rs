@@ -13,7 +13,7 @@ use super::script_runner::{ReplicaWait, ScriptReply, ScriptRunner};
 use super::scripts::{self, Script};
 use super::{RedisInner, owner_value, whole_millis};
 use crate::config::replicas::Replicas;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::protocol::messages::{
     AcquireMode, AcquireReply, FollowerGrants, LockRequest, Predecessor, ReleaseReply, RenewReply,
     Renewal,
@@ -38,8 +38,10 @@ impl RedisInner {
             self.build_acquire(it, AcquireMode::Try, Some(previous)).0
         };
         let calls = Vec::from_iter(followers.iter().zip(previous).map(follow));
-        let (verdict, reply) =
-            self.ask_for_grant(&scripts::ACQUIRE, &call, &calls, slot, waiter).await?;
+        let sent = Instant::now();
+        let count_pause = |error: &Error| self.count_pause(sent, error);
+        let reply = self.ask_for_grant(&scripts::ACQUIRE, &call, &calls, slot, waiter).await;
+        let (verdict, reply) = reply.inspect_err(count_pause)?;
         // A follower that the server has rejected ends the run, and then reports its own error.
         let tokens = reply.followers.iter().map_while(|it| parse_acquire_reply(it)?.token());
         let grant = |(token, follower): (Token, &Arc<LockRequest>)| {
@@ -48,7 +50,16 @@ impl RedisInner {
             (token, Validity::FullTtl)
         };
         let grants = tokens.zip(followers).map(grant).collect();
-        Ok((self.judge_acquire(verdict, reply.run, mode)?, grants))
+        Ok((self.judge_acquire(verdict, reply.run, mode).inspect_err(count_pause)?, grants))
+    }
+
+    /// Counts the time from a request until its retry as paused, if the server has made or would make
+    /// a grant that doesn't count yet.
+    fn count_pause(&self, sent: Instant, error: &Error) {
+        if error.pause().is_some() || error.was_request_applied() && error.is_transient() {
+            let retry = Instant::now().plus(error.pause().unwrap_or_default());
+            self.runs.events.on_pause(sent, retry);
+        }
     }
 
     /// Builds a call of the acquire script. A follower's call names the `previous` request.

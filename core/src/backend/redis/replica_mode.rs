@@ -1,35 +1,46 @@
 //! The value of the option `replicas` that is in force.
 
-use std::sync::OnceLock;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use super::topology::deployment::DeploymentKind;
+use crate::backend::EventSink;
+use crate::backend::fallback::Fallback;
 use crate::config::replicas::Replicas;
 use crate::diagnostics::ADVICE;
+use crate::diagnostics::stats::Protection;
 use crate::error::Error;
 
 /// The user's value, or else the safest one that the deployment supports.
 pub(super) struct ReplicaMode {
     wanted: Replicas,
     is_default: bool,
-    /// The reason why the default has become 0.
-    obstacle: OnceLock<String>,
+    /// Active while the default is 0.
+    pub(super) fallback: Fallback,
+    /// The reason for the last fallback.
+    obstacle: Mutex<String>,
 }
 
 impl ReplicaMode {
     /// Other URLs than those of Sentinel and Cluster often lead to a proxy without WAIT or ROLE.
-    pub(super) fn new(option: Option<Replicas>, kind: &DeploymentKind) -> Self {
+    pub(super) fn new(
+        option: Option<Replicas>,
+        kind: &DeploymentKind,
+        events: Arc<dyn EventSink>,
+    ) -> Self {
         let has_failovers = matches!(kind, DeploymentKind::Sentinel(_) | DeploymentKind::Cluster);
         let default = if has_failovers { Replicas::Auto } else { Replicas::NONE };
         let wanted = option.unwrap_or(default);
-        ReplicaMode { wanted, is_default: option.is_none(), obstacle: OnceLock::new() }
+        let fallback = Fallback::new("WAIT and ROLE", Protection::Failover, events);
+        ReplicaMode { wanted, is_default: option.is_none(), fallback, obstacle: Mutex::default() }
     }
 
     pub(super) fn get(&self) -> Replicas {
-        if self.obstacle.get().is_some() { Replicas::NONE } else { self.wanted }
+        if self.fallback.is_active() { Replicas::NONE } else { self.wanted }
     }
 
-    pub(super) fn obstacle(&self) -> Option<&str> {
-        self.obstacle.get().map(String::as_str)
+    pub(super) fn obstacle(&self) -> Option<String> {
+        let obstacle = self.obstacle.lock().unwrap_or_else(PoisonError::into_inner);
+        self.fallback.is_active().then(|| obstacle.clone())
     }
 
     /// Stops waiting for replicas because of `error`, or returns that error if the user has asked
@@ -38,7 +49,8 @@ impl ReplicaMode {
         if !self.is_default {
             return Err(error);
         }
-        if self.obstacle.set(error.to_string()).is_ok() {
+        *self.obstacle.lock().unwrap_or_else(PoisonError::into_inner) = error.to_string();
+        if self.fallback.begin() {
             tracing::warn!(
                 target: ADVICE,
                 %error,

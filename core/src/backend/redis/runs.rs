@@ -15,6 +15,9 @@ use super::transport::connection::Connection;
 use super::transport::manager::ConnectionManager;
 use super::{RedisInner, Route, scripts};
 use crate::backend::EventSink;
+use crate::backend::fallback::Fallback;
+use crate::diagnostics::ADVICE;
+use crate::diagnostics::stats::Protection;
 use crate::protocol::replicas::ReplicaWatch;
 use crate::protocol::runs::Run;
 use crate::runtime::clock::{Instant, sleep, with_timeout};
@@ -92,11 +95,14 @@ pub(super) struct Runs {
     /// Empty for the servers of a quorum, which has its own wait after a restart.
     pub(super) backend: Weak<RedisInner>,
     pub(super) events: Arc<dyn EventSink>,
+    /// Active once a server hasn't named its run, until all do.
+    pub(super) fallback: Fallback,
 }
 
 impl Runs {
     pub(super) fn new(backend: Weak<RedisInner>, events: Arc<dyn EventSink>) -> Self {
-        Runs { known: Mutex::default(), backend, events }
+        let fallback = Fallback::new("INFO", Protection::Restart, events.clone());
+        Runs { known: Mutex::default(), backend, events, fallback }
     }
 
     /// Returns the call that asks the server of `key` for its run, and stores nothing.
@@ -127,6 +133,12 @@ impl Runs {
         answer: Option<Answer>,
         is_handshake: bool,
     ) -> Result<Arc<Primary>, RequestError> {
+        if answer.is_none() && !self.is_for_quorum() && self.fallback.begin() {
+            tracing::warn!(
+                target: ADVICE,
+                "scripts cannot call INFO, so a lock can have two holders after a restart or an eviction; allow this user INFO"
+            );
+        }
         let id =
             answer.as_ref().map_or_else(|| connection.address().to_string(), |it| it.name.clone());
         let mut known = self.known();

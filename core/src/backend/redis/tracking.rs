@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use redis::{Cmd, ConnectionAddr, Msg, PushKind, Value, cmd};
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 
 use super::error::{RequestError, mentions_missing_permission};
 use super::keys::Prefix;
@@ -18,8 +18,11 @@ use super::transport::connector::Connector;
 use super::transport::listener::Listener;
 use super::transport::subscription::Message;
 use super::{MAX_BATCH_SIZE, owner_value, replies, scripts};
+use crate::backend::fallback::Fallback;
 use crate::backend::watch_list::WatchList;
 use crate::backend::{EventSink, Watch};
+use crate::diagnostics::ADVICE;
+use crate::diagnostics::stats::Protection;
 use crate::name::Name;
 use crate::protocol::messages::Renewal;
 use crate::protocol::owner::ClientId;
@@ -35,7 +38,7 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Watches the long leases of one client. It only connects for the first of them.
 pub(super) struct Tracking {
-    inner: Arc<TrackingInner>,
+    pub(super) inner: Arc<TrackingInner>,
     task: Mutex<Task>,
 }
 
@@ -45,7 +48,7 @@ enum Task {
     Closed,
 }
 
-struct TrackingInner {
+pub(super) struct TrackingInner {
     leases: Arc<WatchList>,
     endpoint: Endpoint,
     connector: Connector,
@@ -54,6 +57,8 @@ struct TrackingInner {
     events: Arc<dyn EventSink>,
     /// Becomes true when a server accepts the commands.
     is_tracked: Arc<AtomicBool>,
+    pub(super) fallback: Fallback,
+    read_discarded: Notify,
 }
 
 impl Tracking {
@@ -66,8 +71,18 @@ impl Tracking {
         is_tracked: Arc<AtomicBool>,
     ) -> Self {
         let leases = Arc::default();
-        let inner =
-            TrackingInner { leases, endpoint, connector, prefix, client, events, is_tracked };
+        let fallback = Fallback::new("CLIENT TRACKING", Protection::Notice, events.clone());
+        let inner = TrackingInner {
+            leases,
+            endpoint,
+            connector,
+            prefix,
+            client,
+            events,
+            is_tracked,
+            fallback,
+            read_discarded: Notify::new(),
+        };
         Tracking { inner: Arc::new(inner), task: Mutex::new(Task::NotStarted) }
     }
 
@@ -96,6 +111,17 @@ impl Tracking {
 }
 
 impl TrackingInner {
+    /// Returns true while a long lease goes without tracking.
+    pub(super) fn is_missed(&self) -> bool {
+        self.fallback.is_active() && !self.leases.is_empty()
+    }
+
+    pub(super) async fn wait_until_missed(&self) {
+        while !self.is_missed() {
+            self.read_discarded.notified().await;
+        }
+    }
+
     /// Passes each read to the task of its server. Only a cluster has several.
     async fn route_reads(self: Arc<Self>) {
         let mut servers: Vec<(Option<ConnectionAddr>, mpsc::UnboundedSender<_>, _)> = Vec::new();
@@ -112,13 +138,12 @@ impl TrackingInner {
                     servers.push((node, sender, task));
                     servers.len() - 1
                 });
-                // The task has ended if its server lacks the commands.
                 let _ = servers[index].1.send(name);
             }
         }
     }
 
-    /// Connects whenever there is a name to read, unless the server rejects the first attempt.
+    /// Connects whenever there is a name to read, unless the server rejects the commands.
     async fn serve(self: Arc<Self>, endpoint: Endpoint, mut reads: mpsc::UnboundedReceiver<Name>) {
         let (mut backoff, mut has_worked) = (MIN_BACKOFF, false);
         while let Some(first) = reads.recv().await {
@@ -138,8 +163,9 @@ impl TrackingInner {
                         _ = session.run(first, &mut reads, backoff) => {}
                     }
                 }
-                Ok(Ok((None, _))) if !has_worked => {
-                    return tracing::debug!("the server rejects HELLO or CLIENT TRACKING");
+                // A restart can look like one rejection.
+                Ok(Ok((None, _))) if !std::mem::take(&mut has_worked) => {
+                    self.wait_until_accepted(&mut reads).await;
                 }
                 _ => tracing::debug!("cannot connect to track the keys of long leases"),
             }
@@ -149,6 +175,28 @@ impl TrackingInner {
             tracked.extend(std::iter::from_fn(|| reads.try_recv().ok()));
             tracked.iter().for_each(|name| self.leases.mark_changed(name));
         }
+    }
+
+    /// Discards the reads until the fallback has ended, and then schedules all of them again.
+    async fn wait_until_accepted(&self, reads: &mut mpsc::UnboundedReceiver<Name>) {
+        if self.fallback.begin() {
+            tracing::warn!(
+                target: ADVICE,
+                "the server rejects HELLO or CLIENT TRACKING, so a holder only finds out about a deleted lock at its next renewal"
+            );
+        }
+        let discard_reads = async {
+            self.read_discarded.notify_one();
+            while reads.recv().await.is_some() {
+                self.read_discarded.notify_one();
+            }
+        };
+        tokio::select! {
+            biased;
+            () = self.fallback.wait_until(false) => {}
+            () = discard_reads => {}
+        }
+        self.leases.names().iter().for_each(|name| self.leases.mark_changed(name));
     }
 
     /// Opens a connection that tracks keys. Returns `None` if the server rejects that.

@@ -6,6 +6,7 @@ mod doctor;
 mod failovers;
 mod frozen_at_connect;
 mod managed;
+mod missing_commands;
 mod probes;
 mod quorum;
 mod replicas;
