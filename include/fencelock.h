@@ -1222,7 +1222,8 @@ void fencelock_info_free(fencelock_info *info);
  *
  * An object has group, waiting, held, expired, revoked, renewal_failures, use_time, and wait_time
  * by outcome: acquired, timeout, cancelled, unavailable. Times are arrays of buckets with up_to_ms
- * (null = no bound), count and sum_ms.
+ * (null = no bound), count and sum_ms. Two fields concern the whole client: paused_time_ms, and
+ * unprotected, which has a boolean for failover, restart, notice and handover.
  *
  * @param client The client.
  * @param[out] json To be freed with fencelock_json_free(); NULL on failure.

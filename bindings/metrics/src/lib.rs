@@ -25,8 +25,9 @@ const EXPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// and its last lease has ended.
 ///
 /// Install the recorder first. The metrics are `fencelock.wait_time` and `fencelock.use_time` in
-/// seconds, `fencelock.pending_requests`, `fencelock.leases`, `fencelock.lost` and
-/// `fencelock.renewal.failures`.
+/// seconds, `fencelock.pending_requests`, `fencelock.leases`, `fencelock.lost`,
+/// `fencelock.renewal.failures`, `fencelock.unprotected` and `fencelock.paused_time`. The last one
+/// counts whole seconds, because the counters of `metrics` are integers.
 ///
 /// # Errors
 ///
@@ -40,6 +41,7 @@ pub fn install(client: &Client) -> Result<()> {
             let is_closed = client.is_closed();
             let groups = client.stats();
             groups.iter().for_each(|stats| exporter.record(stats));
+            groups.first().into_iter().for_each(record_client);
             if is_closed && groups.iter().all(|stats| stats.held == 0) {
                 return;
             }
@@ -47,6 +49,14 @@ pub fn install(client: &Client) -> Result<()> {
         }
     });
     Ok(())
+}
+
+/// Records the values that all groups of a client share.
+fn record_client(stats: &Stats) {
+    for (protection, is_off) in &stats.unprotected {
+        gauge!("fencelock.unprotected", "protection" => *protection).set(u8::from(*is_off));
+    }
+    counter!("fencelock.paused_time").absolute(stats.paused_time.as_secs());
 }
 
 /// Remembers the count and sum that each bucket had at the last export, by group and outcome.

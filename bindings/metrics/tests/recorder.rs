@@ -52,4 +52,6 @@ async fn the_stats_reach_the_recorder_and_each_sample_counts_once() {
     assert_eq!(found["fencelock.lost orders expired"], [0.0]);
     assert_eq!(found["fencelock.pending_requests orders"], [0.0]);
     assert_eq!(found["fencelock.renewal.failures orders"], [0.0]);
+    assert_eq!(found["fencelock.unprotected failover"], [0.0]);
+    assert_eq!(found["fencelock.paused_time "], [0.0]);
 }

@@ -76,6 +76,13 @@ export interface Stats {
   revoked: number
   /** The number of failed renewals, each of which is retried. */
   renewalFailures: number
+  /**
+   * Tells for each protection if it is off, because the server or the user lacks a command. All
+   * groups of a client have the same values.
+   */
+  unprotected: Record<'failover' | 'restart' | 'notice' | 'handover', boolean>
+  /** The time in which the client's grants paused for safety, which is the same in all groups. */
+  pausedTimeMs: number
   /** Wait times by outcome. */
   waitTime: Record<'acquired' | 'timeout' | 'cancelled' | 'unavailable', Histogram>
   /** Hold times of the leases that have ended. */

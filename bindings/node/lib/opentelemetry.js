@@ -18,8 +18,17 @@ function instrument(client, options) {
   const leases = meter.createObservableUpDownCounter('fencelock.leases')
   const lost = meter.createObservableCounter('fencelock.lost')
   const failures = meter.createObservableCounter('fencelock.renewal.failures')
+  const unprotected = meter.createObservableUpDownCounter('fencelock.unprotected')
+  const paused = meter.createObservableCounter('fencelock.paused_time', { unit: 's' })
   const observe = (result) => {
-    for (const stats of client.stats()) {
+    const groups = client.stats()
+    for (const stats of groups.slice(0, 1)) {
+      for (const [protection, isOff] of Object.entries(stats.unprotected)) {
+        result.observe(unprotected, Number(isOff), { protection })
+      }
+      result.observe(paused, stats.pausedTimeMs / 1000)
+    }
+    for (const stats of groups) {
       const { group } = stats
       // Each collection calls this function first, so it includes these records.
       for (const [outcome, time] of Object.entries(stats.waitTime)) {
@@ -33,7 +42,7 @@ function instrument(client, options) {
       result.observe(failures, stats.renewalFailures, { group })
     }
   }
-  meter.addBatchObservableCallback(observe, [pending, leases, lost, failures])
+  meter.addBatchObservableCallback(observe, [pending, leases, lost, failures, unprotected, paused])
 }
 
 /**

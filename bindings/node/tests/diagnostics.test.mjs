@@ -61,8 +61,10 @@ test('the stats reach OpenTelemetry', async (t) => {
     assert.deepEqual([...read.keys()].sort(), [
       'fencelock.leases',
       'fencelock.lost',
+      'fencelock.paused_time',
       'fencelock.pending_requests',
       'fencelock.renewal.failures',
+      'fencelock.unprotected',
       'fencelock.use_time',
       'fencelock.wait_time',
     ])
@@ -70,6 +72,9 @@ test('the stats reach OpenTelemetry', async (t) => {
     assert.deepEqual([use.attributes, use.value.count], [{ group: 'orders' }, 1])
     assert.ok(use.value.sum >= 0.019 && use.value.sum < 60, use.value.sum)
     assert.equal(read.get('fencelock.leases')[0].value, 0)
+    assert.equal(read.get('fencelock.paused_time')[0].value, 0)
+    const [failover] = read.get('fencelock.unprotected')
+    assert.deepEqual([failover.attributes, failover.value], [{ protection: 'failover' }, 0])
   }
 })
 

@@ -116,6 +116,8 @@ def test_the_stats_reach_prometheus_and_opentelemetry() -> None:
             assert read["fencelock_pending_requests", "orders"] == 0
             assert read["fencelock_lost_total", "orders", "revoked"] == 0
             assert read["fencelock_renewal_failures_total", "orders"] == 0
+            assert read["fencelock_unprotected", "failover"] == 0
+            assert read["fencelock_paused_time_seconds_total",] == 0
             # A sample that is collected twice still counts once.
             data = reader.get_metrics_data()
             assert data is not None
@@ -128,8 +130,10 @@ def test_the_stats_reach_prometheus_and_opentelemetry() -> None:
             assert sorted(metrics) == [
                 "fencelock.leases",
                 "fencelock.lost",
+                "fencelock.paused_time",
                 "fencelock.pending_requests",
                 "fencelock.renewal.failures",
+                "fencelock.unprotected",
                 "fencelock.use_time",
                 "fencelock.wait_time",
             ]

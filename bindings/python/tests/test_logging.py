@@ -2,6 +2,7 @@
 
 import logging
 import threading
+import time
 
 import pytest
 import redis
@@ -113,3 +114,21 @@ def test_a_rejected_subscription_is_one_warning(
                 client.lock("a").acquire(timeout=2)
             wait_until(lambda: "cannot subscribe" in caplog.text)
     assert caplog.text.count("cannot subscribe") == 1
+
+
+@pytest.mark.slow
+def test_a_missing_command_is_one_warning_and_its_return_shows_an_eviction_risk(
+    own_redis: RedisServer, caplog: pytest.LogCaptureFixture
+) -> None:
+    caplog.set_level(logging.INFO, "fencelock")
+    with redis.Redis.from_url(own_redis.url) as admin:
+        admin.execute_command("ACL SETUSER default -info -client|tracking")
+        admin.execute_command("CONFIG SET maxmemory 1gb maxmemory-policy allkeys-lru")
+        with fencelock.connect(own_redis.url) as client, client.lock("a"):
+            time.sleep(10)  # the client tries both commands again
+            assert client.stats()[0].unprotected["restart"]
+            admin.execute_command("ACL SETUSER default +@all")
+            wait_until(lambda: not any(client.stats()[0].unprotected.values()))
+            wait_until(lambda: "the server can evict held locks" in caplog.text)
+    assert caplog.text.count("scripts cannot call INFO") == 1
+    assert caplog.text.count("rejects HELLO or CLIENT TRACKING") == 1

@@ -85,6 +85,8 @@ pub struct Stats {
     pub expired: u64,
     pub revoked: u64,
     pub renewal_failures: u64,
+    pub unprotected: BTreeMap<String, bool>,
+    pub paused_time_ms: f64,
     pub wait_time: BTreeMap<String, Vec<Bucket>>,
     pub use_time: Vec<Bucket>,
 }
@@ -229,6 +231,12 @@ impl ToModel for fencelock::Stats {
             expired: self.expired,
             revoked: self.revoked,
             renewal_failures: self.renewal_failures,
+            unprotected: self
+                .unprotected
+                .iter()
+                .map(|(it, off)| ((*it).to_owned(), *off))
+                .collect(),
+            paused_time_ms: to_float_millis(self.paused_time),
             wait_time: wait_time.collect(),
             use_time: self.use_time.buckets.to_model(),
         }

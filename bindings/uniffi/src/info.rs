@@ -64,6 +64,8 @@ struct Stats {
     expired: u64,
     revoked: u64,
     renewal_failures: u64,
+    unprotected: FlagsByProtection,
+    paused_time_ms: f64,
     wait_time: HistogramsByOutcome,
     use_time: Vec<Bucket>,
 }
@@ -76,8 +78,14 @@ struct Bucket {
 }
 
 type HistogramsByOutcome = BTreeMap<String, Vec<Bucket>>;
+type FlagsByProtection = BTreeMap<String, bool>;
 
 // uniffi has no `BTreeMap`.
+uniffi::custom_type!(FlagsByProtection, HashMap<String, bool>, {
+    remote,
+    lower: |map| map.into_iter().collect(),
+    try_lift: |map| Ok(map.into_iter().collect()),
+});
 uniffi::custom_type!(HistogramsByOutcome, HashMap<String, Vec<Bucket>>, {
     remote,
     lower: |map| map.into_iter().collect(),

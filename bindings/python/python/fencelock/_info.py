@@ -116,6 +116,11 @@ class Stats:
     """The number of leases that the backend ended early."""
     renewal_failures: int
     """The number of failed renewals, each of which is retried."""
+    unprotected: dict[str, bool]
+    """Tells for ``failover``, ``restart``, ``notice`` and ``handover`` if that protection is off,
+    because the server or the user lacks a command. All groups of a client have the same values."""
+    paused_time_ms: float
+    """The time in which the client's grants paused for safety, which is the same in all groups."""
     wait_time: dict[str, Histogram]
     """Wait times by outcome: ``acquired``, ``timeout``, ``cancelled`` or ``unavailable``."""
     use_time: Histogram

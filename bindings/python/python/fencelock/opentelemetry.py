@@ -51,6 +51,14 @@ def instrument(client: Client, meter_provider: MeterProvider | None = None) -> N
 
         return observe
 
+    def unprotected(_: CallbackOptions) -> Iterable[Observation]:
+        for stats in client.stats()[:1]:
+            for protection, is_off in stats.unprotected.items():
+                yield Observation(int(is_off), {"protection": protection})
+
+    def paused(_: CallbackOptions) -> Iterable[Observation]:
+        return [Observation(stats.paused_time_ms / 1000) for stats in client.stats()[:1]]
+
     meter.create_observable_up_down_counter(
         "fencelock.pending_requests", [pending], "{request}", "Waits now"
     )
@@ -68,6 +76,12 @@ def instrument(client: Client, meter_provider: MeterProvider | None = None) -> N
         [each(lambda s: {"": s.renewal_failures})],
         "{renewal}",
         "Renewals that failed",
+    )
+    meter.create_observable_up_down_counter(
+        "fencelock.unprotected", [unprotected], "{client}", "Clients that lack a protection"
+    )
+    meter.create_observable_counter(
+        "fencelock.paused_time", [paused], "s", "How long grants paused for safety"
     )
 
 

@@ -141,7 +141,8 @@ class _Copier:
                 )
             key = (name, *labels.values())
             if value != copied.get(key):
-                self._gauges[name].labels(**labels).inc(value - copied.get(key, 0))
+                gauge = self._gauges[name]
+                (gauge.labels(**labels) if labels else gauge).inc(value - copied.get(key, 0))
                 copied[key] = value
 
 
@@ -180,7 +181,18 @@ class _StatsCollector(Collector):
         failures = CounterMetricFamily(
             "fencelock_renewal_failures", "Renewals that failed", labels=group
         )
-        for stats in (stats for client in self._clients for stats in client.stats()):
+        unprotected = GaugeMetricFamily(
+            "fencelock_unprotected", "Clients that lack a protection", labels=["protection"]
+        )
+        paused = CounterMetricFamily(
+            "fencelock_paused_time_seconds", "How long grants paused for safety", labels=[]
+        )
+        clients = [groups for client in self._clients if (groups := client.stats())]
+        for stats, *_ in clients:
+            for protection, is_off in stats.unprotected.items():
+                unprotected.add_metric([protection], int(is_off))
+            paused.add_metric([], stats.paused_time_ms / 1000)
+        for stats in (stats for groups in clients for stats in groups):
             here = [stats.group]
             for how, time in stats.wait_time.items():
                 waits.add_metric([*here, how], _buckets(time), time.sum_ms / 1000)
@@ -190,7 +202,7 @@ class _StatsCollector(Collector):
             lost.add_metric([*here, "expired"], stats.expired)
             lost.add_metric([*here, "revoked"], stats.revoked)
             failures.add_metric(here, stats.renewal_failures)
-        yield from map(_add_up, (waits, uses, pending, leases, lost, failures))
+        yield from map(_add_up, (waits, uses, pending, leases, lost, failures, unprotected, paused))
 
 
 def _add_up(family: Metric) -> Metric:

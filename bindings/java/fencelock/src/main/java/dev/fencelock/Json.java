@@ -45,7 +45,7 @@ final class Json {
     }
 
     private static Object convert(Object value, Type type) {
-        if (value == null || type == String.class || type == boolean.class) {
+        if (value == null || type == String.class || value instanceof Boolean) {
             return value;
         }
         if (value instanceof BigDecimal number) {

@@ -14,6 +14,9 @@ import java.util.Map;
  * @param expired the number of leases that expired, for lack of a timely renewal or at their time limit
  * @param revoked the number of leases that the backend ended early
  * @param renewalFailures the number of failed renewals, each of which is retried
+ * @param unprotected tells for {@code failover}, {@code restart}, {@code notice} and {@code handover} if that
+ *     protection is off, because the server or the user lacks a command; the same in all groups
+ * @param pausedTime the time in which the client's grants paused for safety; the same in all groups
  * @param waitTime the wait times by outcome: {@code acquired}, {@code timeout}, {@code cancelled} or
  *     {@code unavailable}
  * @param useTime the hold times of the leases that have ended
@@ -25,6 +28,8 @@ public record Stats(
         long expired,
         long revoked,
         long renewalFailures,
+        Map<String, Boolean> unprotected,
+        Duration pausedTime,
         Map<String, Histogram> waitTime,
         Histogram useTime) {
     @JsonValue

@@ -106,6 +106,9 @@ class DiagnosticsTest {
         assertEquals(1, registry.get("fencelock.groups").gauge().value());
         assertEquals(0, registry.get("fencelock.leases").gauge().value());
         assertEquals(0, registry.get("fencelock.pending_requests").gauge().value());
+        var failover = registry.get("fencelock.unprotected").tag("protection", "failover");
+        assertEquals(0, failover.gauge().value());
+        assertEquals(0, registry.get("fencelock.paused_time").functionCounter().count());
         assertEquals(
                 0, registry.get("fencelock.renewal.failures").functionCounter().count());
         assertEquals(

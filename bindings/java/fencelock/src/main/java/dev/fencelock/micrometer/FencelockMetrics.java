@@ -66,12 +66,32 @@ public final class FencelockMetrics implements MeterBinder {
     /** Registers the meters of new groups, and returns the number of all groups. */
     private int registerNewGroups(Set<String> groups, MeterRegistry registry) {
         for (Stats stats : takeSnapshot().values()) {
+            boolean isFirst = groups.isEmpty();
             if (groups.add(stats.group())) {
+                if (isFirst) {
+                    registerClientMeters(stats, registry);
+                }
                 new GroupMeters(this, stats.group())
                         .register(registry, stats.waitTime().keySet());
             }
         }
         return groups.size();
+    }
+
+    /** Registers the meters whose values all groups share. */
+    private void registerClientMeters(Stats stats, MeterRegistry registry) {
+        Supplier<Stats> current = () -> recentSnapshot().get(stats.group());
+        for (String protection : stats.unprotected().keySet()) {
+            Supplier<Number> isOff = () -> current.get().unprotected().get(protection) ? 1 : 0;
+            Gauge.builder("fencelock.unprotected", isOff)
+                    .tag("protection", protection)
+                    .register(registry);
+        }
+        ToDoubleFunction<FencelockMetrics> seconds =
+                any -> current.get().pausedTime().toNanos() / 1e9;
+        FunctionCounter.builder("fencelock.paused_time", this, seconds)
+                .baseUnit("seconds")
+                .register(registry);
     }
 
     private synchronized Map<String, Stats> takeSnapshot() {

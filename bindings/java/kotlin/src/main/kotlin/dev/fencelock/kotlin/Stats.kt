@@ -15,6 +15,9 @@ import kotlin.time.Duration.Companion.milliseconds
  *   time limit
  * @property revoked the number of leases that the backend ended early
  * @property renewalFailures the number of failed renewals, each of which is retried
+ * @property unprotected tells for `failover`, `restart`, `notice` and `handover` if that protection
+ *   is off, because the server or the user lacks a command; the same in all groups
+ * @property pausedTime the time in which the client's grants paused for safety; the same in all groups
  * @property waitTime the wait times by outcome: `acquired`, `timeout`, `cancelled` or `unavailable`
  * @property useTime the hold times of the leases that have ended
  */
@@ -26,6 +29,8 @@ public data class Stats internal constructor(
     val expired: Long,
     val revoked: Long,
     val renewalFailures: Long,
+    val unprotected: Map<String, Boolean>,
+    val pausedTime: Duration,
     val waitTime: Map<String, Histogram>,
     val useTime: Histogram,
 ) {
@@ -61,6 +66,8 @@ public data class Stats internal constructor(
             stats.expired.toLong(),
             stats.revoked.toLong(),
             stats.renewalFailures.toLong(),
+            stats.unprotected,
+            stats.pausedTimeMs.milliseconds,
             stats.waitTime.mapValues { (_, time) -> histogram(time) },
             histogram(stats.useTime),
         )
