@@ -26,3 +26,12 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} cannot use the lock server for the group "{{ $labels.group }}"'
           runbook_url: ../../core/docs/operate.md#the-server-is-unavailable
+
+      # The other protections only save time, so they get no alert.
+      - alert: FencelockUnprotected
+        expr: fencelock_unprotected{protection=~"failover|restart"} > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.instance }} lacks a command that protects its locks in a {{ $labels.protection }}'
+          runbook_url: ../../core/docs/operate.md#a-protection-is-off

@@ -67,6 +67,28 @@ def test_an_alert_fires_for_five_minutes_after_each_event(alert: str, tmp_path: 
     programs.run(tmp_path, "promtool", "test", "rules", "tests.yml")
 
 
+def test_an_alert_fires_while_a_protection_against_two_holders_is_off(tmp_path: Path) -> None:
+    def expectation(minute: int, protections: list[str]) -> object:
+        return {
+            "expr": 'count by (protection) (ALERTS{alertname="FencelockUnprotected"})',
+            "eval_time": f"{minute}m",
+            "exp_samples": [{"labels": f'{{protection="{it}"}}', "value": 1} for it in protections],
+        }
+
+    test = {
+        "interval": "1m",
+        "input_series": [
+            {"series": f'fencelock_unprotected{{protection="{it}"}}', "values": "0 1 0"}
+            for it in ["failover", "restart", "notice", "handover"]
+        ],
+        "promql_expr_test": [
+            expectation(*it) for it in enumerate([[], ["failover", "restart"], []])
+        ],
+    }
+    (tmp_path / "tests.yml").write_text(json.dumps({"rule_files": [str(RULES)], "tests": [test]}))
+    programs.run(tmp_path, "promtool", "test", "rules", "tests.yml")
+
+
 class Prometheus:
     """A Prometheus with the example's rules, which scrapes a service every two seconds."""
 
@@ -163,6 +185,8 @@ def test_prometheus_counts_each_acquire_and_fires_at_a_loss_and_at_an_outage(
 
         # A failed scrape hides the latest values, but not these.
         recent = prometheus.query('last_over_time({group="order"}[1h])')
+        for name in "fencelock_unprotected", "fencelock_paused_time_seconds_total":
+            recent += prometheus.query(f"last_over_time({name}[1h])")
         found = {labels["__name__"] for labels, _ in recent}
         assert found == series_of_the_page(has_buckets=kind == "gunicorn")
 
