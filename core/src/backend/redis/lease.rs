@@ -274,22 +274,29 @@ impl RedisInner {
         };
         let last_runs = Vec::from_iter(leases.iter().map(|it| it.waiter.history.confirmed_by()));
         let replies = self.send_all(self.runner(&scripts::RENEW, replica_wait), &batch).await;
+        let mut undecided = Vec::new();
         let judge = |((lease, last), reply): ((&Renewal, _), Result<ScriptReply, RequestError>)| {
             let reply = reply.map_err(|error| self.translate_write_error(&error))?;
             let renewed = replies::parse_renew_reply(&reply.value)
                 .ok_or_else(|| self.server.unexpected_reply_error("a renewal"))?;
             let renewed = lease.waiter.history.judge_renewal(renewed, reply.run, last);
-            match reply.acknowledged {
-                // A primary may restart empty just before a replica with the lease replaces it.
-                Err(RequestError::Failover(Risk::FailingOver, _))
-                    if renewed != RenewReply::Forgotten =>
-                {
-                    Ok(renewed)
+            if let Err(RequestError::Failover(Risk::FailingOver, _)) = reply.acknowledged {
+                if renewed != RenewReply::Forgotten {
+                    return Ok(renewed);
                 }
-                result => result.map(|()| renewed).map_err(|it| self.server.translate_error(&it)),
+                // A primary may restart empty just before a replica with the lease replaces it.
+                if lease.waiter.history.is_new_to(reply.run) {
+                    undecided.push(Renewal { ttl: DOUBT, ..lease.clone() });
+                }
             }
+            reply.acknowledged.map(|()| renewed).map_err(|it| self.server.translate_error(&it))
         };
-        leases.iter().zip(last_runs).zip(replies).map(judge).collect()
+        let results = leases.iter().zip(last_runs).zip(replies).map(judge).collect();
+        // That failover may also hang or abort after the grace period, so a cooldown keeps rivals out.
+        if !undecided.is_empty() {
+            Box::pin(self.send_restores(&undecided, true)).await;
+        }
+        results
     }
 
     /// Restores leases, or the cooldowns of released leases whose runs have ended.
@@ -298,15 +305,7 @@ impl RedisInner {
         leases: &[Renewal],
         are_cooldowns: bool,
     ) -> Vec<Result<RenewReply>> {
-        let mut batch = self.new_batch(leases.len());
-        for Renewal { waiter, token, ttl, .. } in leases {
-            let tombstones = self.prefix.keys(&waiter.name).tombstones();
-            let (mut call, slot) = self.build_call(&scripts::RESTORE, waiter, Some(tombstones));
-            let run = are_cooldowns.then(|| waiter.history.confirmed_by().to_string());
-            call.arg(whole_millis(*ttl).max(1)).arg(token.get()).arg(run.unwrap_or_default());
-            self.add_to_batch(&mut batch, call, slot);
-        }
-        let replies = self.send_all(self.runner(&scripts::RESTORE, None), &batch).await;
+        let replies = self.send_restores(leases, are_cooldowns).await;
         let judge = |(lease, reply): (&Renewal, Result<ScriptReply, RequestError>)| {
             let reply = reply.map_err(|error| self.translate_write_error(&error))?;
             let restored = replies::parse_renew_reply(&reply.value)
@@ -314,6 +313,22 @@ impl RedisInner {
             Ok(lease.waiter.history.judge_restore(restored, reply.run))
         };
         leases.iter().zip(replies).map(judge).collect()
+    }
+
+    async fn send_restores(
+        &self,
+        leases: &[Renewal],
+        as_cooldowns: bool,
+    ) -> Vec<Result<ScriptReply, RequestError>> {
+        let mut batch = self.new_batch(leases.len());
+        for Renewal { waiter, token, ttl, .. } in leases {
+            let tombstones = self.prefix.keys(&waiter.name).tombstones();
+            let (mut call, slot) = self.build_call(&scripts::RESTORE, waiter, Some(tombstones));
+            let run = as_cooldowns.then(|| waiter.history.confirmed_by().to_string());
+            call.arg(whole_millis(*ttl).max(1)).arg(token.get()).arg(run.unwrap_or_default());
+            self.add_to_batch(&mut batch, call, slot);
+        }
+        self.send_all(self.runner(&scripts::RESTORE, None), &batch).await
     }
 
     /// Starts a script call with the lock's keys, the waiter's owner value and the channel prefix.

@@ -135,6 +135,22 @@ async fn g4_a_primary_that_restarts_empty_in_the_middle_of_a_failover_costs_no_l
     held.renew().await.unwrap();
 }
 
+/// The holder only gives its lease up once the failover no longer counts, after the grace period.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g1_a_primary_that_restarts_empty_in_a_failover_that_hangs_admits_no_rival() {
+    let mut service = sentinels(1);
+    let (holder, rival) = (warm_client(&service.url()).await, warm_client(&service.url()).await);
+    let held = lock(&holder, "held", LONG_TTL).acquire().await.unwrap();
+    service.servers[1].freeze();
+    service.query_sentinel::<()>(&["SENTINEL", "FAILOVER", sentinel::SERVICE]);
+    service.servers[0].restart();
+    let wanted = lock(&rival, "held", LONG_TTL);
+    let error = wanted.acquire_timeout(ms(9_000)).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Timeout, "{error}");
+    assert_eq!(held.release().await.unwrap_err().kind(), ErrorKind::Lost);
+    assert!(wanted.acquire_timeout(ms(20_000)).await.unwrap().is_held());
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn g4_in_a_cluster_grants_continue_once_the_other_nodes_give_a_silent_replica_up() {
     let cluster = RedisCluster::start_with(1, &["--cluster-node-timeout", "5000"]);
