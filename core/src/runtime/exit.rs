@@ -61,8 +61,10 @@ pub(crate) trait Releaser: Send + Sync {
     fn on_thread_exit(self: Arc<Self>);
 }
 
+type Clients = Mutex<Vec<Weak<dyn Releaser>>>;
+
 /// The pending releases of one thread, and their clients. A forked child starts with none.
-struct PendingReleases(PerProcess<(TaskTracker, Mutex<Vec<Weak<dyn Releaser>>>)>);
+struct PendingReleases(PerProcess<(TaskTracker, Clients)>);
 
 /// Counts `work` as a pending release of the calling thread until it is done.
 pub(super) fn track_release<F: Future>(

@@ -4,6 +4,8 @@ use std::collections::HashMap;
 
 use redis::{Cmd, FromRedisValue, cmd, from_redis_value};
 
+use super::topology::endpoint::Endpoint;
+use super::topology::sentinel;
 use super::transport::manager::ConnectionManager;
 use super::{RedisInner, Route};
 use crate::config::replicas::Replicas;
@@ -113,6 +115,14 @@ impl RedisInner {
         if let Some(obstacle) = self.replicas.obstacle() {
             let text = format!("A failover can lose the newest locks, because {obstacle}.");
             return new(Safety::Risk, text).with_remedy("give the user +wait and +role");
+        }
+        if let Route::Single(manager) = &self.route
+            && let Endpoint::Primary(sentinels) = manager.endpoint()
+            && sentinels.lacks_commands()
+        {
+            let text = "The sentinels don't report their state or their members, so locks can pause \
+                        without a failover, and a failover can lose the newest ones.";
+            return new(Safety::Risk, text.into()).with_remedy(sentinel::REMEDY);
         }
         if info.field("connected_slaves").is_empty() {
             return match self.replicas.get() {

@@ -62,11 +62,7 @@ impl Primary {
         let Err(RequestError::Failover(Risk::MayBeReplaced, _)) = verdict else { return verdict };
         let doubt_since = self.replicas().doubt_since();
         sentinels.hear_all(doubt_since.unwrap_or_default()).await;
-        let verdict = judge();
-        if let Err(RequestError::Failover(Risk::MayBeReplaced, _)) = verdict {
-            sentinels.explain_pause();
-        }
-        verdict
+        judge()
     }
 
     /// Records a reply to ROLE.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use fencelock::Client;
+use fencelock::{Client, Safety};
 use fencelock_testkit::redis::{
     CommandProxy, RedisCluster, RedisSentinel, RedisServer, wait_for_replicas,
 };
@@ -225,5 +225,31 @@ async fn a_grace_period_counts_once_for_all_waiters() {
     join_all(locks.map(async |lock| lock.acquire().await.unwrap())).await;
     for stats in client.stats() {
         assert!((ms(750)..start.elapsed()).contains(&stats.paused_time), "{stats:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_command_that_the_sentinels_reject_shows_until_they_accept_it() {
+    let service = block_in_place(|| RedisSentinel::start(0));
+    let client = Client::connect(&service.url()).await.unwrap();
+    for command in ["master", "sentinels"] {
+        for (sign, expected) in [('-', &["failover"][..]), ('+', &NONE)] {
+            service.query_sentinels(&[
+                "ACL",
+                "SETUSER",
+                "default",
+                &format!("{sign}sentinel|{command}"),
+            ]);
+            let changed = Instant::now();
+            wait_until("the metric", || async {
+                lock_once(&client, "a").await;
+                unprotected(&client) == expected
+            })
+            .await;
+            assert!(changed.elapsed() < LIMIT);
+            let found = client.guarantees().await.unwrap();
+            let failover = found.iter().find(|it| it.subject == "failover").unwrap();
+            assert_eq!(failover.safety == Safety::Risk, sign == '-', "{found:?}");
+        }
     }
 }

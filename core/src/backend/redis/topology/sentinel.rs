@@ -16,9 +16,12 @@ use tokio::sync::Notify;
 
 use super::sentinel_member::Member;
 use super::sentinel_view::{self, Views, distinct};
+use crate::backend::EventSink;
+use crate::backend::fallback::Fallback;
 use crate::backend::redis::error::RequestError;
 use crate::backend::redis::transport::connector::Connector;
 use crate::diagnostics::ADVICE;
+use crate::diagnostics::stats::Protection;
 use crate::protocol::replicas::Opinion;
 use crate::runtime::clock::{Instant, sleep};
 use crate::runtime::engine::Engine;
@@ -33,6 +36,9 @@ pub(crate) const PRIMARY_CACHE_TTL: Duration = Duration::from_millis(100);
 /// The most sentinels that a client connects to in addition to those of its URL.
 const MAX_DISCOVERED: usize = 16;
 
+/// The cure for a sentinel that rejects a command.
+pub(crate) const REMEDY: &str = "give the sentinels' user +sentinel|master +sentinel|myid +sentinel|sentinels +sentinel|replicas";
+
 /// The sentinels that monitor one service.
 pub(crate) struct Sentinels {
     service: Arc<str>,
@@ -43,6 +49,7 @@ pub(crate) struct Sentinels {
     /// Signals a query that has named a primary. tokio's `watch` would wake its receivers in an
     /// order that no seed decides.
     named: Notify,
+    fallback: Fallback,
 }
 
 #[derive(Default)]
@@ -56,7 +63,6 @@ struct State {
     last_primary: Option<ConnectionAddr>,
     /// The start and the end of the last query that waits for all sentinels.
     full_round: Option<(Instant, Shared<BoxFuture<'static, ()>>)>,
-    has_warned: bool,
     is_closed: bool,
 }
 
@@ -76,11 +82,17 @@ fn count(members: &[Arc<Member>]) -> (usize, usize) {
 }
 
 impl Sentinels {
-    pub(crate) fn new(service: &str, addresses: Vec<ConnectionAddr>, connector: Connector) -> Self {
+    pub(crate) fn new(
+        service: &str,
+        addresses: Vec<ConnectionAddr>,
+        connector: Connector,
+        events: Arc<dyn EventSink>,
+    ) -> Self {
+        let fallback = Fallback::new("SENTINEL", Protection::Failover, events);
         let (service, listed) = (Arc::from(service), addresses.len());
         let members = addresses.into_iter().map(|it| Member::new(&service, it, None, &connector));
         let state = Mutex::new(State { members: members.collect(), ..State::default() });
-        Sentinels { service, connector, listed, state, named: Notify::new() }
+        Sentinels { service, connector, listed, state, named: Notify::new(), fallback }
     }
 
     /// Returns the primary's address, as reported by a majority of the sentinels. Without a
@@ -137,19 +149,9 @@ impl Sentinels {
         Views { all, listed, voters }.opinion(primary, started)
     }
 
-    /// Logs once if a pause may be needless, because the sentinels don't tell which servers are dead.
-    pub(crate) fn explain_pause(&self) {
-        let mut state = self.state();
-        let mut views = state.members.iter().filter_map(|member| member.view());
-        if views.any(|view| view.peers.is_none()) && !std::mem::replace(&mut state.has_warned, true)
-        {
-            drop(state);
-            tracing::warn!(
-                target: ADVICE,
-                "grants pause for up to 3 s, because a replica is missing and the sentinels don't list \
-                 their members; give their user +sentinel|myid +sentinel|sentinels +sentinel|replicas"
-            );
-        }
+    /// Returns true if a sentinel has rejected a command that shows a failover or the other members.
+    pub(crate) fn lacks_commands(&self) -> bool {
+        self.fallback.is_active()
     }
 
     /// Returns true if the last query has named another primary.
@@ -247,7 +249,18 @@ impl Sentinels {
             state.most_heard = 0;
         }
         state.last_primary = Some(primary.clone());
+        let mut views =
+            state.members.iter().filter(|it| !it.has_failed()).filter_map(|it| it.view());
+        let lacks_commands = views.any(|view| !view.has_state() || view.peers.is_none());
         drop(state);
+        if !lacks_commands {
+            self.fallback.end();
+        } else if self.fallback.begin() {
+            tracing::warn!(
+                target: ADVICE,
+                "a sentinel rejects a command, so locks can pause without a failover, or miss one; {REMEDY}"
+            );
+        }
         self.named.notify_waiters();
         primary
     }

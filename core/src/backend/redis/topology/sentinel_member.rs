@@ -70,6 +70,10 @@ impl Member {
         self.address == *address || state.failures == 0 && known.is_none_or(|known| known == id)
     }
 
+    pub(super) fn has_failed(&self) -> bool {
+        self.state().failures > 0
+    }
+
     pub(super) fn has_just_failed(&self) -> bool {
         Instant::now() < self.state().skipped_until
     }

@@ -110,7 +110,7 @@ impl View {
             matches!(state.text("failover-state"), "reconf_slaves" | "update_config");
         let step = match state.text("failover-state") {
             "" => state.has_flag("o_down").then_some("o_down"),
-            step => Some(step).filter(|_| !has_promoted),
+            step => (!has_promoted).then_some(step),
         };
         // A new connection to a load balancer may lead to another sentinel.
         let previous =
