@@ -6,6 +6,7 @@ Each has a name, then triples of file, old text and new text.
 CORE = "core/src/"
 REDIS = CORE + "backend/redis/"
 LUA = REDIS + "lua/"
+VIEW = REDIS + "topology/sentinel_view.rs"
 QUORUM = REDIS + "quorum/"
 SERVICE = QUORUM + "lua/service.lua"
 
@@ -46,6 +47,28 @@ MUTANTS = [
            "_ if self.doubt_since.is_some() =>", "_ if false =>"),
     ("simulated: a release on a primary in doubt isn't repeated", REDIS + "lease.rs",
            "spawn(self.clone().release_again(call, slot))", "spawn(async {})"),
+    ("simulated: a client only knows the sentinels of its URL", REDIS + "topology/sentinel.rs",
+           "if !state.is_closed {", "if false {"),
+    ("simulated: an unheard sentinel counts as calm", VIEW,
+           "view.misses_no_peer(&heard, self.listed)", "(true || view.misses_no_peer(&heard, self.listed))"),
+    ("simulated: a new client expects no replica", CORE + "protocol/replicas.rs",
+           "expected.saturating_sub(self.last.replicas)", "expected.saturating_sub(usize::MAX)"),
+    ("simulated: a doubt lasts although all sentinels are calm", CORE + "protocol/replicas.rs",
+           "opinion.calm_at >= Some(since)", "false"),
+    ("simulated: one missing replica pauses a client again and again", CORE + "protocol/replicas.rs",
+           "std::mem::replace(&mut self.missing, missing)", "self.doubt_since.map_or(0, |_| missing)"),
+    ("simulated: a dead sentinel counts as unheard", VIEW,
+           'is_live: !self.has_flag("s_down")', "is_live: true"),
+    ("simulated: a dead replica counts as missing", VIEW,
+           '!self.has_flag("s_down") && self.text(', "self.text("),
+    ("simulated: a new primary should have the replicas of the old one", VIEW,
+           "if lists_old_replicas {", "if lists_old_replicas && false {"),
+    ("simulated: a stale sentinel outvotes the others", VIEW,
+           "it.is_in_touch && epoch.is_some()", "epoch.is_some()"),
+    ("simulated: a reply of a replaced primary counts", REDIS + "transport/manager.rs",
+           "let cause = tokio::select! {", "if true { return replies.await; }\n        let cause = tokio::select! {"),
+    ("simulated: an exit doesn't wait for a failover", CORE + "leases/close.rs",
+           "CloseMode::AtExit => self.settle_at_exit()", "CloseMode::AtExit if false => self.settle_at_exit()"),
     ("simulated: after a restart, a holder only asks at its next renewal", CORE + "protocol/lease.rs",
            "self.ask_at(ask_at, now);", "let _ = ask_at;"),
     ("simulated: a forgotten lease doesn't keep its lock", LUA + "restore.lua",

@@ -8,6 +8,7 @@ use crate::losses::{Cause, Excuse, LossGuard};
 use crate::network::{self, Connection, TCP_TIMEOUT};
 use crate::plan::Topology;
 use crate::redis::Data;
+use crate::sentinels::SENTINELS;
 use crate::workload::{Program, Work};
 use crate::world::{World, trace};
 use crate::{safety, servers};
@@ -54,6 +55,10 @@ pub(crate) enum Fault {
     StepClockForward,
     /// Sentinel promotes the replica, which may lag. The old primary is dead or still writable.
     Failover,
+    /// Under Sentinel, the replica restarts without a failover.
+    RestartReplica,
+    /// One sentinel takes up to a second for each reply.
+    SlowSentinel,
     /// A client calls `force_release`; see `workload.rs`.
     ForceRelease,
 }
@@ -87,6 +92,9 @@ impl Fault {
         Fault::SilentRestart,
         Fault::Evict,
     ];
+
+    /// The faults that only plans with Sentinel have, on top of [`ALL`](Self::ALL).
+    pub(crate) const OF_SENTINEL: [Fault; 2] = [Fault::RestartReplica, Fault::SlowSentinel];
 
     /// The faults after which a quorum no longer counts the votes of a server.
     pub(crate) const RESTARTS: [Fault; 6] = [
@@ -209,6 +217,19 @@ pub(crate) async fn inject(world: Rc<World>, fault: Fault) {
             step_clocks(&world, one, if is_forward { micros } else { -micros });
         }
         Fault::Failover => fail_over(&world, duration).await,
+        Fault::RestartReplica => restart_replica(&world, duration).await,
+        Fault::SlowSentinel => {
+            let (sentinel, clients) =
+                (pick(&Vec::from_iter(SENTINELS)), world.clients.borrow().clone());
+            let set_lag = |lag| {
+                for client in &clients {
+                    network::with_link(*client, sentinel, |link| link.set_lag(lag));
+                }
+            };
+            set_lag(up_to(Duration::from_secs(1)));
+            sleep(duration).await;
+            set_lag(Duration::ZERO);
+        }
         Fault::ForceRelease | Fault::Evict => {}
     }
     sleep_until(end).await;
@@ -291,6 +312,16 @@ fn replace_data(world: &World, server: usize, data: Data, cause: fn(Data) -> Cau
     }
 }
 
+/// Stops the replica for `downtime`, unless it is away or lags already.
+async fn restart_replica(world: &World, downtime: Duration) {
+    if world.servers().replication.as_ref().is_none_or(|it| now() < it.stalled_until) {
+        return;
+    }
+    world.servers().detach_replica();
+    sleep(downtime).await;
+    world.servers().attach_replica();
+}
+
 /// Lets the replica lag, and then promotes it.
 async fn fail_over(world: &Rc<World>, lag: Duration) {
     let Some(()) = world.servers().replication.as_mut().map(|r| r.stalled_until = now() + lag)
@@ -318,8 +349,10 @@ async fn fail_over(world: &Rc<World>, lag: Duration) {
         let crash = async move { restart(&world, old, Fault::Restart, downtime).await };
         drop(Process::default().spawn(crash));
     }
-    world.servers().nodes[2].sentinel.is_promoting = true;
-    for sentinel in 2..world.plan.servers {
+    let mut sentinels = Vec::from_iter(world.plan.sentinels.members());
+    random(|random| random.shuffle(&mut sentinels));
+    world.servers().nodes[sentinels[0]].sentinel.is_promoting = true;
+    for sentinel in sentinels {
         sleep(up_to(Duration::from_secs(1))).await;
         trace!(world, "s{sentinel} names s{}", 1 - old);
         world.servers().announce_primary(sentinel);

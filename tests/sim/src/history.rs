@@ -88,12 +88,12 @@ impl History {
         let world = self.world.clone();
         trace!(world, "CALM");
         let first_call = world.calls.borrow().len();
-        let first_spare = match world.plan.topology {
-            Topology::Single => None,
-            Topology::Sentinel => Some(2),
-            Topology::Quorum => Some(0),
+        let spares = match world.plan.topology {
+            Topology::Single => 0..0,
+            Topology::Sentinel => world.plan.sentinels.spares(),
+            Topology::Quorum => 0..world.plan.servers,
         };
-        let spare = first_spare.map(|first| pick(&Vec::from_iter(first..world.plan.servers)));
+        let spare = (!spares.is_empty()).then(|| pick(&Vec::from_iter(spares)));
         let mut mishap = Mishap::None;
         let strike = async {
             for _ in 0..pick(&[0, 2, 8]) {

@@ -1,13 +1,15 @@
 //! Connects fencelock to the simulator's clock, tasks, randomness and network.
 
+use std::future::{pending, ready};
 use std::io;
 use std::time::Duration;
 
 use fencelock::host::{Host, Stream};
 use futures_util::future::BoxFuture;
 
-use crate::executor::{self, Process, random, up_to};
+use crate::executor::{self, Process, pick, random, up_to};
 use crate::network;
+use crate::sentinels::{REFUSING, SENTINELS, SERVICE, SILENT};
 
 /// The wall clock at the start of each history: 1 January 2027.
 pub(crate) const EPOCH: Duration = Duration::from_secs(1_798_761_600);
@@ -38,14 +40,21 @@ impl Host for Simulator {
         random(|random| random.fill(bytes));
     }
 
-    /// Connects to a server. Its name is `s` and its index.
+    /// Connects to a server. Its name is a letter and its index, unless `sentinels.rs` defines it.
     fn connect(
         &self,
         host: &str,
         _: u16,
         _: bool,
     ) -> BoxFuture<'static, io::Result<Box<dyn Stream>>> {
-        let server = host[1..].parse().expect("the URL names simulated servers");
+        let server = match host {
+            SERVICE => pick(&Vec::from_iter(SENTINELS)),
+            _ if host.starts_with(SILENT) => return Box::pin(pending()),
+            _ if host.starts_with(REFUSING) => {
+                return Box::pin(ready(Err(io::ErrorKind::ConnectionRefused.into())));
+            }
+            _ => host[1..].parse().expect("the URL names simulated servers"),
+        };
         Box::pin(async move { Ok(Box::new(network::connect(server).await?) as Box<dyn Stream>) })
     }
 }

@@ -6,7 +6,9 @@
 //! # One history
 //!
 //! The seed picks the servers, a ttl, the delays, the speeds of the clocks, and a subset of the
-//! features and faults. Two to four programs then make random calls in these phases:
+//! features and faults. A URL may list only some sentinels, which announce addresses that may be
+//! unreachable, and remember dead members. One sentinel may be slow or stale, and all may reject some
+//! commands. Two to four programs then make random calls in these phases:
 //!
 //! 1. A storm of faults:
 //!    - links: cuts, resets, late requests, late and lost replies, lost pushes, connects that hang
@@ -14,6 +16,7 @@
 //!    - clients: pauses, crashes, late starts, clocks that drift
 //!    - servers: freezes, failovers, restarts with all, old or no data, hosts that die in silence,
 //!      `FLUSHALL`, full memory, evictions, missing permissions, clocks that drift or jump
+//!    - Sentinel: a slow sentinel, a replica that restarts
 //! 2. Up to 40 idle days, in which clocks may be set back and a quorum may restart.
 //! 3. A calm, in which one client or one spare server may fail. The first three phases may repeat.
 //! 4. Outages that lose no data, one at a time.
@@ -30,7 +33,7 @@
 //! | `liveness` | in a calm: no failure, a full ttl, prompt handovers in order |
 //! | `outages` | a short outage or a slow server loses no lease, and fails no call |
 //! | `scenarios` | short timeouts, dead and slow waiters, a majority that forgets a lease |
-//! | `restarts` | no second holder enters before the first was told and has stopped, also with permits and cooldowns; a dead replica, a primary that is cut off, and deleted locks |
+//! | `restarts` | no second holder enters before the first was told and has stopped, also with permits and cooldowns; a dead or restarted replica, a primary that is cut off, an exit during a failover, and deleted locks |
 //! | `travel` | at most one resume succeeds |
 //! | `turns` | the limits of a turn, the wait of a lone caller, no hidden and no false loss |
 //! | `history` | no call hangs, no lock is left, and an idle client sends nothing |
@@ -76,6 +79,7 @@ pub mod redis;
 mod restarts;
 mod safety;
 mod scenarios;
+mod sentinels;
 mod servers;
 #[cfg(test)]
 mod tests;
@@ -109,19 +113,22 @@ pub struct Report {
 ///
 /// Returns the message of a broken promise, or of a panic in fencelock.
 pub fn simulate(seed: u64, mode: Mode) -> Result<Report, String> {
-    run_in_world(seed, mode, history::run)
+    run_in_world(seed, mode, |_| (), history::run)
 }
 
+/// Runs `story` with the plan of `seed`, after `adjust` has changed that plan.
 fn run_in_world<F: Future<Output = ()> + 'static>(
     seed: u64,
     mode: Mode,
+    adjust: impl FnOnce(&mut Plan),
     story: impl FnOnce(Rc<World>) -> F,
 ) -> Result<Report, String> {
     let result = catch_unwind(AssertUnwindSafe(|| {
         fencelock::host::install(&host::Simulator);
         fencelock::engine::cache_process_id();
         executor::start(seed);
-        let plan = Plan::random(seed);
+        let mut plan = Plan::random(seed);
+        adjust(&mut plan);
         network::reset(plan.round_trip / 2);
         let world = Rc::new(World::new(plan, mode));
         trace!(world, "{:?}", world.plan);

@@ -195,10 +195,14 @@ impl Connection {
 
 impl Pipe {
     pub(crate) fn send(&self, bytes: Vec<u8>) {
+        self.send_after(Duration::ZERO, bytes);
+    }
+
+    pub(crate) fn send_after(&self, lag: Duration, bytes: Vec<u8>) {
         let mut pipe = self.state();
         if !pipe.is_closed {
             pipe.is_closed = bytes.is_empty();
-            let arrival = now() + pipe.lag + pipe.delay / 2 + up_to(pipe.delay / 2);
+            let arrival = now() + lag + pipe.lag + pipe.delay / 2 + up_to(pipe.delay / 2);
             pipe.push(arrival, bytes);
         }
     }

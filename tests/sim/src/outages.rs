@@ -24,7 +24,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time for which a client asks a new run of Redis for no grant, on the slowest clock.
 pub(crate) const GRACE_PERIOD: Duration = Duration::from_millis(1_508);
 /// The longest pause between two attempts.
-const MAX_BACKOFF: Duration = Duration::from_secs(1);
+pub(crate) const MAX_BACKOFF: Duration = Duration::from_secs(1);
 /// The round trips from a new connection to a sentinel until a replica has confirmed a new script.
 pub(crate) const RECONNECT_ROUND_TRIPS: u32 = 12;
 /// The default of the option `ttl`.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::executor::{chance, pick, random};
 use crate::faults::Fault;
+use crate::sentinels::Layout;
 use crate::tracking::Hints;
 
 /// The names of the locks.
@@ -68,8 +69,7 @@ pub(crate) struct Plan {
     pub(crate) has_auto_replicas: bool,
     /// True if clients get `auto` as the default of a Sentinel URL, instead of setting it.
     pub(crate) has_default_replicas: bool,
-    /// True if the sentinels allow `SENTINEL MASTER`.
-    pub(crate) has_sentinel_state: bool,
+    pub(crate) sentinels: Layout,
     pub(crate) hints: Hints,
     /// True if the servers have a `maxmemory`, and the policy `volatile-lru`.
     pub(crate) may_evict: bool,
@@ -134,7 +134,6 @@ impl Plan {
             waits_for_replica,
             has_auto_replicas,
             has_default_replicas: has_auto_replicas && seed % 16 != 10,
-            has_sentinel_state: !seed.is_multiple_of(3),
             hints: match seed % 5 {
                 0 | 1 => Hints::Exact,
                 2 | 3 => Hints::Unreliable,
@@ -159,8 +158,10 @@ impl Plan {
             features,
             faults: Fault::ALL
                 .into_iter()
+                .chain(Fault::OF_SENTINEL.into_iter().filter(|_| has_replica))
                 .filter(|fault| chance(share * fault.weight(topology)))
                 .collect(),
+            sentinels: if has_replica { Layout::random() } else { Layout::PLAIN },
         }
     }
 
@@ -182,14 +183,12 @@ impl Plan {
     }
 
     pub(crate) fn url(&self) -> String {
-        let hosts = |range: std::ops::Range<usize>| {
-            range.map(|index| format!("s{index}")).collect::<Vec<_>>().join(",")
-        };
+        let hosts = || Vec::from_iter((0..self.servers).map(|index| format!("s{index}"))).join(",");
         let user = if self.has_password { "shop:secret@" } else { "" };
         match self.topology {
             Topology::Single => format!("redis://{user}s0/"),
-            Topology::Sentinel => format!("redis-sentinel://{user}{}/main", hosts(2..self.servers)),
-            Topology::Quorum => format!("redis-quorum://{user}{}/", hosts(0..self.servers)),
+            Topology::Sentinel => format!("redis-sentinel://{user}{}/main", self.sentinels.hosts()),
+            Topology::Quorum => format!("redis-quorum://{user}{}/", hosts()),
         }
     }
 }

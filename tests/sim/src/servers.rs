@@ -13,6 +13,7 @@ use crate::host::EPOCH;
 use crate::network::{self, Pipe, Socket};
 use crate::plan::{Drift, Plan, Topology, random_clock_rate};
 use crate::redis::{Data, Entry, Frame, Redis};
+use crate::sentinels::{self, SentinelState};
 use crate::tracking::{Hints, Tracking};
 use crate::world::{World, trace};
 
@@ -26,12 +27,14 @@ pub(crate) struct Servers {
     pub(crate) primary: usize,
     /// The stream from the primary to its replica, while it has one.
     pub(crate) replication: Option<Replication>,
+    /// The time since which the replica is away, unless the primary has had none since its promotion.
+    pub(crate) replica_lost_at: Option<Time>,
     /// The server that has a second replica, which Sentinel never promotes.
     pub(crate) second_replica_of: Option<usize>,
     /// The replication offset, which rises with each write.
     offset: u64,
     /// The number of promotions so far.
-    epoch: u64,
+    pub(crate) epoch: u64,
     /// The time at which the replica has the first grant of each owner id, or at which
     /// `replicas=auto` may stop waiting for it. It is zero for a server without a replica.
     pub(crate) grants_replicated_at: BTreeMap<String, Time>,
@@ -57,15 +60,6 @@ pub(crate) struct Node {
     pub(crate) lost_states: Vec<Data>,
     subscribers: Vec<(String, Pipe)>,
     tracking: Tracking,
-}
-
-/// A sentinel's view of the primary.
-#[derive(Default)]
-pub(crate) struct SentinelState {
-    named_primary: usize,
-    epoch: u64,
-    /// True if this sentinel leads a failover, and doesn't name the new primary yet.
-    pub(crate) is_promoting: bool,
 }
 
 /// The primary's data after a write, on its way to the replica.
@@ -147,6 +141,7 @@ impl Servers {
             nodes,
             primary: 0,
             replication: None,
+            replica_lost_at: None,
             second_replica_of: None,
             offset: 1,
             epoch: 0,
@@ -177,6 +172,12 @@ impl Servers {
         self.nodes[1 - self.primary].redis.is_replica = true;
         self.nodes[1 - self.primary].redis.data = self.nodes[self.primary].redis.data.clone();
         self.replication = Some(Replication { acknowledged: self.offset, ..Default::default() });
+        self.replica_lost_at = None;
+    }
+
+    /// Ends the connection of the replica, which the sentinels can't reach either.
+    pub(crate) fn detach_replica(&mut self) {
+        (self.replication, self.replica_lost_at) = (None, Some(now()));
     }
 
     /// Makes the replica the primary. The old primary doesn't know, and still accepts writes.
@@ -192,7 +193,7 @@ impl Servers {
     /// Makes a sentinel name the current primary.
     pub(crate) fn announce_primary(&mut self, sentinel: usize) {
         self.nodes[sentinel].sentinel =
-            SentinelState { named_primary: self.primary, epoch: self.epoch, is_promoting: false };
+            SentinelState { named_primary: self.primary, epoch: self.epoch, ..Default::default() };
     }
 
     /// Makes the replica the primary at once, with all data and with a replica of its own.
@@ -249,25 +250,6 @@ impl Servers {
         Frame::Array(vec![Frame::Text("master".into()), offset, Frame::Array(replicas)])
     }
 
-    fn reply_as_sentinel(&self, index: usize, subcommand: &str, plan: &Plan) -> Frame {
-        let SentinelState { named_primary, epoch, is_promoting } = self.nodes[index].sentinel;
-        if subcommand != "MASTER" {
-            return Frame::texts([format!("s{named_primary}"), "6379".into()]);
-        } else if !plan.has_sentinel_state {
-            let text = "NOPERM this user has no permissions to run the 'sentinel|master' command";
-            return Frame::Error(text.into());
-        }
-        // A sentinel pings once a second.
-        let last_ping = self.nodes[named_primary].unreachable_since.unwrap_or(now()).as_secs();
-        let pong_age = (now() - Duration::from_secs(last_ping)).as_millis().to_string();
-        let epoch = epoch.to_string();
-        let state: &[&str] = match is_promoting {
-            true => &["flags", "master,failover_in_progress", "failover-state", "wait_promotion"],
-            false => &["flags", "master"],
-        };
-        Frame::texts([state, &["last-ok-ping-reply", &pong_age, "config-epoch", &epoch]].concat())
-    }
-
     fn has_replica(&self, index: usize) -> bool {
         index == self.primary && self.replication.is_some() || self.second_replica_of == Some(index)
     }
@@ -315,11 +297,11 @@ pub(crate) fn start(world: &Rc<World>, index: usize) {
 /// Replies to the requests of one connection.
 async fn serve(world: Rc<World>, index: usize, mut socket: Socket) {
     let mut buffer = Vec::with_capacity(1024);
-    let mut replicated_at = Time::ZERO;
+    let (mut replicated_at, lag) = (Time::ZERO, world.plan.sentinels.lag(index));
     while socket.read_buf(&mut buffer).await.is_ok_and(|count| count > 0) {
         while let Some(request) = Frame::take_request(&mut buffer) {
             let reply = reply(&world, index, &request, &socket.outgoing, &mut replicated_at).await;
-            socket.outgoing.send(reply.encode());
+            socket.outgoing.send_after(lag, reply.encode());
         }
     }
 }
@@ -373,7 +355,7 @@ fn execute(
     match request[0].as_str() {
         "AUTH" | "HELLO" => return Frame::Status("OK".into()),
         "CLIENT" => return node.tracking.enable(connection, world.plan.hints),
-        "SENTINEL" => return servers.reply_as_sentinel(index, &request[1], &world.plan),
+        "SENTINEL" => return sentinels::reply(&servers, &world.plan.sentinels, index, &request[1]),
         "ROLE" => return servers.reply_to_role(index),
         "SUBSCRIBE" if node.redis.denied_command != Some("SUBSCRIBE") => {
             node.subscribers.retain(|(_, pipe)| !pipe.is_closed() && pipe != connection);

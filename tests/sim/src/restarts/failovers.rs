@@ -10,16 +10,19 @@ use super::*;
 use crate::executor::{pick, sleep_until};
 use crate::network;
 use crate::outages::GRACE_PERIOD;
+use crate::sentinels::{Listing, Permissions};
 use crate::workload::FOREVER;
 
 /// The time for which grants may pause after the only replica has died.
 const DEAD_REPLICA_PAUSE: Duration = Duration::from_secs(5);
 
 /// Locks are granted and released while the old primary still accepts writes. The new primary has
-/// each grant, and each release.
+/// each grant, and each release. Any sentinel may lead, also one that the clients don't hear.
 pub(super) async fn planned_failover(world: &Rc<World>, holder: &Program, rival: &Program) {
     let (old, prompt) = (world.servers().primary, world.plan.prompt());
-    world.servers().second_replica_of = chance(0.5).then_some(old);
+    let layout = world.plan.sentinels;
+    let (leader, has_second_replica) = (pick(&Vec::from_iter(layout.members())), chance(0.5));
+    world.servers().second_replica_of = has_second_replica.then_some(old);
     let (granted, released) = NAMES.split_at(NAMES.len() / 2);
     let (start, window) = (now() + SECOND * 3, SECOND * 3);
     let releases = Vec::from_iter(released.iter().map(|name| {
@@ -30,14 +33,23 @@ pub(super) async fn planned_failover(world: &Rc<World>, holder: &Program, rival:
         })
     }));
     let grants = Vec::from_iter(granted.iter().map(|name| {
-        holder.run(async move |client| {
+        // Without `SENTINEL MASTER`, a new client can't tell that a replica is missing.
+        let is_new = layout.permissions > Permissions::Address && chance(0.4);
+        let (process, settings) =
+            (if is_new { Process::new(1.0) } else { holder.process }, holder.settings.clone());
+        let connected = (!is_new).then(|| holder.client.clone());
+        spawn(process, async move {
             sleep_until(start + up_to(window)).await;
-            (name, acquire(&client, &[name], LockOptions::new()).await)
+            let client = match connected {
+                Some(client) => client,
+                None => connect_when_possible(&settings).await,
+            };
+            (name, process, acquire(&client, &[name], LockOptions::new()).await)
         })
     }));
 
     sleep_until(start + up_to(SECOND / 2)).await;
-    world.servers().nodes[2].sentinel.is_promoting = true;
+    world.servers().nodes[leader].sentinel.is_promoting = true;
     sleep(up_to(SECOND / 5)).await;
     trace!(world, "s{} is promoted", 1 - old);
     let was_free = Vec::from_iter(released.iter().filter(|name| !is_stored(world, name)));
@@ -46,12 +58,25 @@ pub(super) async fn planned_failover(world: &Rc<World>, holder: &Program, rival:
     let undone = Vec::from_iter(was_free.into_iter().filter(|name| is_stored(world, name)));
     // The leader sees the promotion in its next INFO, and the others get its next hello message.
     sleep(up_to(SECOND)).await;
-    announce_primary(world, SECOND).await;
+    trace!(world, "the leader s{leader} names the new primary");
+    world.servers().announce_primary(leader);
+    let reconfiguration = up_to(SECOND * 6) * has_second_replica.into();
+    world.servers().nodes[leader].sentinel.reconfigures_until = now() + reconfiguration;
+    let follow = async |sentinel| {
+        sleep(up_to(SECOND)).await;
+        trace!(world, "s{sentinel} names the new primary");
+        world.servers().announce_primary(sentinel);
+    };
+    join_all(layout.members().filter(|sentinel| *sentinel != leader).map(follow)).await;
     let announced = now();
 
     let (leases, _) = join(join_all(grants), join_all(releases)).await;
     // No connection breaks, so the client only finds the new run with its next request.
-    let due = (start + window).max(announced + notice(world)) + GRACE_PERIOD + prompt;
+    let found = (start + window).max(announced + notice(world));
+    // The sentinels count the old primary as a replica at once, so a client that can only count
+    // misses a replica of the new primary.
+    let is_in_doubt = layout.permissions == Permissions::State && !layout.is_heard_in_full();
+    let due = found + if is_in_doubt { DOUBT + MAX_BACKOFF } else { GRACE_PERIOD } + prompt;
     assert!(now() <= due, "liveness: a planned failover delayed a call by {:?}", now() - due);
     sleep_until(start + window + DOUBT + prompt * 2).await;
     let mut data = primary_data(world);
@@ -71,12 +96,10 @@ pub(super) async fn planned_failover(world: &Rc<World>, holder: &Program, rival:
     world.servers().second_replica_of = None;
     world.servers().attach_replica();
     servers::start(world, old);
-    let release = holder.run(async |_| {
-        for (name, lease) in leases {
-            lease.release().await.unwrap_or_else(|error| panic!("lost lease: {name}: {error}"));
-        }
-    });
-    release.await;
+    for (name, process, lease) in leases {
+        let release = spawn(process, async move { lease.release().await }).await;
+        release.unwrap_or_else(|error| panic!("lost lease: {name}: {error}"));
+    }
 }
 
 /// The host of the only replica dies, so the primary keeps listing it. Grants pause only once.
@@ -101,7 +124,11 @@ pub(super) async fn cut_off_primary(world: &Rc<World>, holder: &Program) {
     let (primary, duration) = (world.servers().primary, SECOND * 15);
     stall_replica(world, FOREVER);
     // Without `SENTINEL MASTER`, a client can't tell that a sentinel has lost touch.
-    let reachable = pick(&[0, 1, if world.plan.has_sentinel_state { 3 } else { 1 }]);
+    let layout = world.plan.sentinels;
+    let all = (layout.permissions > Permissions::Address).then_some(3);
+    // One sentinel is only a minority for a client that has a connection to the others.
+    let minority = (layout.listing == Listing::All || layout.is_heard_in_full()).then_some(1);
+    let reachable = pick(&[Some(0), minority, all.or(minority)]).unwrap_or(0);
     trace!(world, "the client reaches {reachable} sentinels");
     if reachable == 3 {
         world.servers().nodes[primary].unreachable_since = Some(now());
@@ -129,7 +156,7 @@ pub(super) async fn cut_off_primary(world: &Rc<World>, holder: &Program) {
 pub(super) async fn stale_lease(world: &Rc<World>, stale: &Program) {
     let (old, name) = (world.servers().primary, NAMES[0]);
     world.servers().promote_replica();
-    announce_primary(world, Duration::ZERO).await;
+    announce_primary(world);
     address::point_at(1 - old);
     let rightful = Program::connect(world, &stale.settings).await;
     let third = Program::connect(world, &stale.settings).await;

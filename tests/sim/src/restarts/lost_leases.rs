@@ -202,13 +202,13 @@ async fn lose_data(world: &Rc<World>, event: Event, holder: Process, snapshots: 
             // The updates that are still on their way die with the primary.
             world.servers().promote_replica();
             sleep(downtime * 3).await;
-            announce_primary(world, Duration::ZERO).await;
+            announce_primary(world);
         }
         Event::EarlyAddress => {
             address::point_at(1 - old);
             sleep(downtime * 4).await;
             world.servers().promote_replica();
-            announce_primary(world, Duration::ZERO).await;
+            announce_primary(world);
         }
         Event::HangingConnect => {
             let downtime = downtime * 3;

@@ -14,9 +14,10 @@ use futures_util::future::join_all;
 use tokio::sync::oneshot;
 
 use crate::executor::{Process, cancel_after, chance, now, sleep, up_to};
-use crate::outages::RECONNECT_ROUND_TRIPS;
+use crate::outages::{MAX_BACKOFF, RECONNECT_ROUND_TRIPS};
 use crate::plan::Topology;
 use crate::redis::Data;
+use crate::sentinels::SENTINELS;
 use crate::world::{World, trace};
 use crate::{address, servers, workload};
 
@@ -24,6 +25,7 @@ mod deletions;
 mod failovers;
 mod lost_leases;
 mod snapshots;
+mod turnover;
 
 const SECOND: Duration = Duration::from_secs(1);
 /// The default of the option `ttl`. No lease expires during an event.
@@ -67,6 +69,10 @@ pub(crate) enum Event {
     /// `SENTINEL FAILOVER`, during which the old primary accepts writes.
     PlannedFailover,
     DeadReplica,
+    /// The replica restarts, and no failover runs.
+    ReplicaRestart,
+    /// A holder exits in order while its primary is dead.
+    ExitInFailover,
     /// The primary can reach the client, but neither its replica nor most sentinels.
     CutOffPrimary,
     /// `DEL` or `FLUSHALL` within one run.
@@ -80,12 +86,12 @@ impl Event {
         let mut events = vec![EmptyRestart, OlderSnapshot, SlowRestart, Deletion, ForcedRelease];
         events.extend([SilentRestart, HangingConnect, SnapshotOfGroup, RestartInCooldown]);
         if world.plan.topology == Topology::Sentinel {
-            events.extend([LaggingReplica, EarlyAddress, StaleLease]);
+            events.extend([LaggingReplica, EarlyAddress, StaleLease, ExitInFailover]);
         } else {
             events.push(RestartBehindProxy);
         }
         if world.plan.has_auto_replicas {
-            events.extend([PlannedFailover, DeadReplica, CutOffPrimary]);
+            events.extend([PlannedFailover, DeadReplica, CutOffPrimary, ReplicaRestart]);
         }
         events.extend(world.plan.may_evict.then_some(Eviction));
         events
@@ -113,6 +119,8 @@ pub(crate) async fn run(world: &Rc<World>) {
             Event::PlannedFailover => failovers::planned_failover(world, &holder, &rival).await,
             Event::DeadReplica => failovers::dead_replica(world, &holder).await,
             Event::CutOffPrimary => failovers::cut_off_primary(world, &holder).await,
+            Event::ReplicaRestart => turnover::replica_restart(world, [&holder, &rival]).await,
+            Event::ExitInFailover => turnover::exit_in_failover(world, &rival).await,
             Event::StaleLease => failovers::stale_lease(world, &holder).await,
             Event::Deletion => deletions::deletion(world, &holder, &rival).await,
             Event::ForcedRelease => deletions::forced_release(world, &holder, &rival).await,
@@ -264,15 +272,9 @@ async fn restart(world: &Rc<World>, data: Data, downtime: Duration, loading_time
     sleep(loading_time).await;
 }
 
-/// Makes the leader of a failover name the new primary, and the other sentinels within `delay`.
-async fn announce_primary(world: &World, delay: Duration) {
-    world.servers().announce_primary(2);
-    let follow = async |sentinel| {
-        sleep(up_to(delay)).await;
-        trace!(world, "s{sentinel} names the new primary");
-        world.servers().announce_primary(sentinel);
-    };
-    join_all((3..world.plan.servers).map(follow)).await;
+/// Makes all sentinels name the new primary at once.
+fn announce_primary(world: &World) {
+    SENTINELS.for_each(|sentinel| world.servers().announce_primary(sentinel));
 }
 
 /// Stops the primary, and starts it again with `data` within a second.

@@ -92,7 +92,7 @@ fn a_quorum_takes_free_names_together_unless_the_call_is_a_try() {
         });
         program.await;
     };
-    assert_eq!(run_in_world(1, Mode::Quiet, story).err(), None);
+    assert_eq!(run_in_world(1, Mode::Quiet, |_| (), story).err(), None);
 }
 
 #[test]
