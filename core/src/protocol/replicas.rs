@@ -14,7 +14,8 @@ use crate::protocol::instant::Instant;
 const SILENCE: Duration = Duration::from_secs(3);
 /// The longest time for which a primary is in doubt because it lacks a replica.
 pub(crate) const DOUBT: Duration = Duration::from_secs(3);
-/// The time for which the sentinels' word that no failover runs excuses a missing replica.
+/// The time without a report after which the sentinels' word that no failover runs no longer excuses
+/// a missing replica.
 const CALM_TIME: Duration = Duration::from_secs(1);
 /// The time for which a grant relies on the last report, instead of asking for another.
 const MAX_REPORT_AGE: Duration = Duration::from_millis(100);
@@ -109,6 +110,9 @@ impl ReplicaWatch {
         }
         if (1..report.written).contains(&report.acknowledged) {
             self.behind_since.get_or_insert(now);
+        }
+        if self.forget_at > Some(now) {
+            self.forget_at = Some(now.plus(CALM_TIME));
         }
         self.has_had_replica |= report.acknowledged > 0;
         (self.last, self.reported_at) = (report, Some(now));

@@ -82,9 +82,10 @@ fn g1_g4_only_answers_from_after_its_start_end_a_doubt() {
     assert!(!watch.grants(1, expecting_two(None), 115));
     assert!(watch.grants(1, expecting_two(Some(100)), 120));
     assert!(watch.grants(1, expecting_two(None), 1_119));
-    // By now, the replica may have returned and become the primary.
-    assert!(!watch.grants(1, expecting_two(Some(1_100)), 1_120));
-    assert!(watch.grants(1, expecting_two(None), 4_120));
+    assert!(watch.grants(1, expecting_two(None), 2_118));
+    // In a second without a report, the replica may have returned and become the primary.
+    assert!(!watch.grants(1, expecting_two(Some(3_100)), 3_118));
+    assert!(watch.grants(1, expecting_two(None), 6_118));
     assert!(watch.grants(1, expecting_two(None), 60_000));
 }
 

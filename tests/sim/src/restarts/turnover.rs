@@ -8,14 +8,19 @@ use fencelock::LockOptions;
 use super::*;
 use crate::executor::pick;
 use crate::outages::GRACE_PERIOD;
+use crate::sentinels::LAST;
 
+/// The longest time for which a request waits for one sentinel.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(300);
 /// The longest time for which an exit waits for a failover.
 const EXIT_LIMIT: Duration = Duration::from_secs(8);
 
 /// The replica restarts without a failover. That pauses no grant if the clients hear all sentinels,
 /// and otherwise each client once.
 pub(super) async fn replica_restart(world: &Rc<World>, programs: [&Program; 2]) {
-    let (prompt, is_heard) = (world.plan.prompt(), world.plan.sentinels.is_heard_in_full());
+    // A doubt only ends with the reply of the slowest sentinel.
+    let is_heard = world.plan.sentinels.is_heard_in_full();
+    let prompt = world.plan.prompt() + world.plan.sentinels.lag(LAST).min(CONFIRMATION_TIMEOUT);
     let (start, downtime) = (now() + SECOND, pick(&[SECOND, SECOND * 4, SECOND * 12]));
     let work = programs.into_iter().zip(NAMES).map(|(program, name)| {
         program.run(async move |client| {

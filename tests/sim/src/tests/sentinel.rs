@@ -14,6 +14,8 @@ const PROMPT: Duration = Duration::from_millis(150);
 /// The longest pause while a sentinel is unheard: 3 s of doubt, and the delay before a retry.
 const PAUSE: Duration = Duration::from_secs(4);
 
+const NO_PAUSES: [Duration; 0] = [];
+
 const ONE_ADDRESS: Layout = Layout { listing: Listing::First, ..Layout::PLAIN };
 /// The layouts in which a client hears each live sentinel.
 const HEARD: [Layout; 5] = [
@@ -134,9 +136,9 @@ fn g4_a_replica_that_restarts_pauses_no_grant_while_all_sentinels_are_heard() {
     run(&HEARD, async |world| {
         let client = connect(&world.plan.url()).await;
         world.servers().detach_replica();
-        assert_eq!(pauses_until(&client, now() + SECOND).await, []);
+        assert_eq!(pauses_until(&client, now() + SECOND).await, NO_PAUSES);
         let newcomer = Client::connect(&world.plan.url()).await.unwrap();
-        assert_eq!(pauses_until(&newcomer, now() + DOWN_AFTER * 2).await, []);
+        assert_eq!(pauses_until(&newcomer, now() + DOWN_AFTER * 2).await, NO_PAUSES);
     });
 }
 
@@ -162,7 +164,7 @@ fn g4_a_replica_that_left_long_ago_pauses_no_idle_client() {
         let client = connect(&world.plan.url()).await;
         world.servers().detach_replica();
         sleep(SECOND * 60).await;
-        assert_eq!(pauses_until(&client, now() + SECOND * 5).await, []);
+        assert_eq!(pauses_until(&client, now() + SECOND * 5).await, NO_PAUSES);
     });
 }
 
@@ -170,7 +172,7 @@ fn g4_a_replica_that_left_long_ago_pauses_no_idle_client() {
 fn g4_a_stale_sentinel_stops_no_grant() {
     run(&[Layout { quirk: Some(Quirk::Stale), ..Layout::PLAIN }], async |world| {
         let client = Client::connect(&world.plan.url()).await.unwrap();
-        assert_eq!(pauses_until(&client, now() + SECOND * 10).await, []);
+        assert_eq!(pauses_until(&client, now() + SECOND * 10).await, NO_PAUSES);
     });
 }
 
@@ -192,6 +194,24 @@ fn g13_an_exit_releases_its_lock_on_the_next_primary() {
         assert!((SECOND * 6..SECOND * 8).contains(&took), "{took:?}");
         assert!(!world.servers().nodes[1].redis.data.contains_key("fencelock:a"));
     });
+}
+
+/// The release has failed for seconds, so its next attempt may end after a usual exit.
+#[test]
+fn g13_an_exit_just_after_a_failover_releases_its_lock() {
+    for tenths in 50..60 {
+        run(&[Layout::PLAIN], async move |world| {
+            let client = connect(&world.plan.url()).await;
+            let lease = client.lock("a").unwrap().acquire().await.unwrap();
+            network::with_link(Process::current(), 1, |link| link.set_lag(MILLISECOND * 60));
+            servers::stop(&world, 0);
+            drop(lease);
+            sleep_until(now() + SECOND * tenths / 10).await;
+            world.servers().switch_primary();
+            client.close_at_exit().await;
+            assert!(!world.servers().nodes[1].redis.data.contains_key("fencelock:a"), "{tenths}");
+        });
+    }
 }
 
 #[test]

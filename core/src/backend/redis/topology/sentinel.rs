@@ -61,6 +61,8 @@ struct State {
     most_heard: usize,
     /// The primary's address from the last successful query.
     last_primary: Option<ConnectionAddr>,
+    /// The time of the last query that has named another primary than the one before.
+    replaced_at: Option<Instant>,
     /// The start and the end of the last query that waits for all sentinels.
     full_round: Option<(Instant, Shared<BoxFuture<'static, ()>>)>,
     is_closed: bool,
@@ -103,6 +105,7 @@ impl Sentinels {
         self.primary_within(REPLY_TIMEOUT).await
     }
 
+    /// Works like [`primary`](Self::primary), with this timeout for each sentinel.
     pub(crate) async fn primary_within(
         &self,
         limit: Duration,
@@ -157,6 +160,11 @@ impl Sentinels {
     /// Returns true if the last query has named another primary.
     pub(crate) fn has_replaced(&self, primary: &ConnectionAddr) -> bool {
         self.state().last_primary.as_ref() != Some(primary)
+    }
+
+    /// Returns true if the client has found a new primary since that time.
+    pub(crate) fn has_replaced_since(&self, since: Instant) -> bool {
+        self.state().replaced_at >= Some(since)
     }
 
     /// Waits until a query to the sentinels returns an address other than `primary`. This sends no
@@ -248,7 +256,9 @@ impl Sentinels {
         if has_majority {
             state.most_heard = 0;
         }
-        state.last_primary = Some(primary.clone());
+        if state.last_primary.replace(primary.clone()).is_some_and(|old| old != primary) {
+            state.replaced_at = Some(Instant::now());
+        }
         let mut views =
             state.members.iter().filter(|it| !it.has_failed()).filter_map(|it| it.view());
         let lacks_commands = views.any(|view| !view.has_state() || view.peers.is_none());
