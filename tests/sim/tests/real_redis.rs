@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails if its fixture fails")]
 
+use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
@@ -11,6 +12,9 @@ use fencelock_testkit::redis::RedisServer;
 
 /// The real server's ttls are longer by this factor, so its clock seems to stand still.
 const SLOWDOWN: i64 = 1_000_000;
+
+/// These short histories have each topology, limits, several names and a server out of memory.
+const SHORT_SEEDS: [u64; 5] = [2000, 2002, 2008, 2021, 2033];
 
 /// Goes in front of each script. It scales the ttls, and gives TIME and INFO their simulated
 /// replies. The four last arguments are those replies and the factor.
@@ -50,14 +54,13 @@ return lines
 #[test]
 #[ignore = "needs a server: make test-core"]
 fn each_script_replies_and_writes_as_on_a_real_server() {
-    // These short histories have each topology, limits, several names and a server out of memory.
-    compare_scripts([2000, 2002, 2008, 2021, 2033]);
+    compare_scripts(SHORT_SEEDS);
 }
 
 #[test]
 #[ignore = "slow: make test-core"]
 fn each_script_of_more_seeds_replies_and_writes_as_on_a_real_server_slow() {
-    compare_scripts(2000..2016);
+    compare_scripts(BTreeSet::from_iter((2000..2016).chain(SHORT_SEEDS)));
 }
 
 fn compare_scripts(seeds: impl IntoIterator<Item = u64>) {
