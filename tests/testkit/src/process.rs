@@ -1,6 +1,8 @@
 //! Server processes that a test can freeze, kill and restart.
 
+use std::ffi::OsStr;
 use std::fs::File;
+use std::iter::once;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -15,6 +17,7 @@ use crate::DataDir;
 const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 const MAX_START_ATTEMPTS: u32 = 3;
+const SETSID: &str = "setsid";
 
 /// A server process with its data folder. Dropping it ends the process and removes the folder.
 pub struct ServerProcess {
@@ -128,7 +131,9 @@ impl ServerProcess {
         let log = String::from_utf8_lossy(&log);
         let skipped = log.lines().count().saturating_sub(15);
         let tail: String = log.lines().skip(skipped).map(|line| format!("\n{line:.400}")).collect();
-        format!("{} {problem}; the end of its log:{tail}", self.command.get_program().display())
+        let mut words = once(self.command.get_program()).chain(self.command.get_args());
+        let program = words.find(|word| *word != SETSID).unwrap_or_default();
+        format!("{} {problem}; the end of its log:{tail}", program.display())
     }
 
     fn register_pid(&self) {
@@ -151,9 +156,20 @@ impl std::fmt::Debug for EarlyExit {
     }
 }
 
+/// Returns a command that runs in its own session, which Linux gives its own share of the processors.
+pub(crate) fn in_own_session(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new(SETSID);
+    command.arg(program);
+    command
+}
+
 /// Starts a process in its own group, so that Ctrl-C in the terminal doesn't reach it.
 pub(crate) fn spawn(command: &mut Command) -> Child {
-    let child = command.process_group(0).spawn();
+    // As the leader of a group, setsid would fork, and the program would get another pid.
+    if command.get_program() != SETSID {
+        command.process_group(0);
+    }
+    let child = command.spawn();
     child.unwrap_or_else(|e| panic!("can't start {}: {e}", command.get_program().display()))
 }
 

@@ -2,7 +2,6 @@
 
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
-use std::process::Command;
 use std::time::Duration;
 
 use mongodb::Client;
@@ -11,7 +10,7 @@ use mongodb::options::ClientOptions;
 
 use super::{PASSWORD, USER};
 use crate::background::block_on;
-use crate::process::{EarlyExit, ServerProcess, start_with_retries};
+use crate::process::{EarlyExit, ServerProcess, in_own_session, start_with_retries};
 use crate::{DataDir, Port, programs};
 
 /// A standalone `mongod`, or a member of a replica set.
@@ -46,7 +45,8 @@ impl MongoServer {
     /// Starts a server without waiting for it. Members with a key file require authentication.
     pub(super) fn spawn(arguments: &[&str], has_key_file: bool) -> Self {
         let (port, dir) = (Port::reserve(), DataDir::prefer_memory());
-        let mut command = Command::new(programs::mongod());
+        // Next to busy tests in one session, contended writes took thirty times as long.
+        let mut command = in_own_session(programs::mongod());
         command
             .args(["--bind_ip", "127.0.0.1", "--nounixsocket", "--wiredTigerCacheSizeGB", "0.25"])
             // This enables fail points, and makes members name themselves in their handshakes.
