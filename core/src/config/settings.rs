@@ -347,6 +347,9 @@ impl Settings {
     /// Returns the metadata for locks without a `metadata` option: host name, process id and
     /// language.
     pub(crate) fn default_metadata(&self) -> Arc<str> {
+        if crate::runtime::host::is_simulated() {
+            return "simulated".into();
+        }
         let host: String = host_name().chars().filter(|c| !c.is_control()).take(64).collect();
         format!("host={host} pid={} lang={}", process_id(), self.language).into()
     }

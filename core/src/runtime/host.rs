@@ -61,6 +61,11 @@ pub fn install(host: &'static (dyn Host + Sync)) {
     HOST.set(Some(host));
 }
 
+/// Returns true if this thread runs in the simulator, whose histories must only depend on their seeds.
+pub(crate) fn is_simulated() -> bool {
+    current().is_some() && !cfg!(target_family = "wasm")
+}
+
 /// Returns the host of this thread, if it has one.
 #[inline(always)]
 pub(crate) fn current() -> Option<HostRef> {

@@ -36,8 +36,7 @@ static SEEN_STARTS: Mutex<VecDeque<String>> = Mutex::new(VecDeque::new());
 /// Returns `None` if another thread has the list, because that thread may be missing after a fork.
 /// The simulator's processes share their memory, so they get no list.
 fn seen_starts() -> Option<MutexGuard<'static, VecDeque<String>>> {
-    let is_simulated = host::current().is_some() && !cfg!(target_family = "wasm");
-    SEEN_STARTS.try_lock().ok().filter(|_| !is_simulated)
+    SEEN_STARTS.try_lock().ok().filter(|_| !host::is_simulated())
 }
 
 /// A primary during one run. All connections to it share this value.

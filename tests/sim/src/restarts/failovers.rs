@@ -122,6 +122,11 @@ pub(super) async fn dead_replica(world: &Rc<World>, holder: &Program) {
 /// A primary that the sentinels may be replacing grants nothing, even once it has dropped its replica.
 pub(super) async fn cut_off_primary(world: &Rc<World>, holder: &Program) {
     let (primary, duration) = (world.servers().primary, SECOND * 15);
+    // A client only meets the sentinels that its URL lacks in its next queries.
+    for _ in 0..if world.plan.sentinels.listing == Listing::All { 0 } else { 3 } {
+        holder.run(async |client| client.inspect(NAMES[0]).await.map(drop)).await.unwrap();
+        sleep(SECOND).await;
+    }
     stall_replica(world, FOREVER);
     // Without `SENTINEL MASTER`, a client can't tell that a sentinel has lost touch.
     let layout = world.plan.sentinels;
