@@ -13,6 +13,7 @@ use crate::executor::{Time, chance, now, pick, sleep, sleep_until, up_to};
 use crate::faults::{self, Fault};
 use crate::network::{self, Connection, Link};
 use crate::plan::Topology;
+use crate::sentinels::LAST;
 use crate::servers;
 use crate::workload::{Call, CallKind, is_token_too_low};
 use crate::world::{World, trace};
@@ -27,6 +28,8 @@ pub(crate) const GRACE_PERIOD: Duration = Duration::from_millis(1_508);
 pub(crate) const MAX_BACKOFF: Duration = Duration::from_secs(1);
 /// The round trips from a new connection to a sentinel until a replica has confirmed a new script.
 pub(crate) const RECONNECT_ROUND_TRIPS: u32 = 12;
+/// The time for which a lookup of the primary waits for a sentinel.
+const LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
 /// The default of the option `ttl`.
 const DEFAULT_TTL: Duration = Duration::from_secs(30);
 /// The longest time that a slow server takes for a reply.
@@ -123,7 +126,9 @@ pub(crate) async fn inject(world: &Rc<World>) -> Outage {
     let needs_old_connections =
         (kind, plan.topology) == (Cut, Topology::Sentinel) && plan.ttl.as_secs() < 1;
     let end = now() + if needs_old_connections { duration / 2 } else { duration };
-    let outage = Outage { kind, start: now(), end: now() + duration + reconnect };
+    // If two sentinels reply on either side of the failover, the lookup waits for the third.
+    let tie = plan.sentinels.lag(LAST).min(LOOKUP_TIMEOUT) * (kind == Failover).into();
+    let outage = Outage { kind, start: now(), end: now() + duration + reconnect + tie };
     world.outages.borrow_mut().push(outage);
     let clients = world.clients.borrow().clone();
     let clients = if chance(0.5) { vec![pick(&clients)] } else { clients };
