@@ -32,6 +32,12 @@ fn one_server_keeps_its_promises() {
     run_seeds(QUICK_SEEDS, Topology::Single);
 }
 
+/// In this history, a release with a short cooldown overtakes the restore of its lease.
+#[test]
+fn a_cooldown_that_begins_in_a_grace_period_outlasts_it() {
+    assert!(run(75_600_300_000_440).grants > 0);
+}
+
 #[test]
 fn sentinel_keeps_its_promises() {
     run_seeds(QUICK_SEEDS, Topology::Sentinel);

@@ -10,7 +10,6 @@ use crate::backend::Watch;
 use crate::name::Name;
 use crate::protocol::messages::Renewal;
 use crate::protocol::owner::OwnerId;
-use crate::protocol::runs::GRACE_PERIOD;
 use crate::runtime::clock::{Instant, sleep, with_timeout};
 use crate::runtime::task::spawn;
 
@@ -49,12 +48,9 @@ impl Cooldowns {
 impl RedisInner {
     /// Remembers the cooldown of a released lease, which lasts for the lease's `ttl` from now.
     pub(super) fn remember_cooldown(&self, lease: Renewal) {
-        // The grace period of a new run outlasts a short cooldown.
-        if lease.ttl > GRACE_PERIOD {
-            let (now, probes) = (Instant::now(), self.probe_server_of(&lease.waiter.name));
-            let key = (now.plus(lease.ttl), lease.waiter.owner);
-            self.cooldowns.remaining(now).insert(key, (lease, probes));
-        }
+        let (now, probes) = (Instant::now(), self.probe_server_of(&lease.waiter.name));
+        let key = (now.plus(lease.ttl), lease.waiter.owner);
+        self.cooldowns.remaining(now).insert(key, (lease, probes));
     }
 
     /// Restores each cooldown whose server has a new run, in the background.

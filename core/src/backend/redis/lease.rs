@@ -19,7 +19,7 @@ use crate::protocol::messages::{
     Renewal,
 };
 use crate::protocol::replicas::{DOUBT, Risk};
-use crate::protocol::runs::Run;
+use crate::protocol::runs::{GRACE_PERIOD, Run};
 use crate::protocol::timing::{INITIAL_BACKOFF, PollSchedule, Validity};
 use crate::runtime::clock::{Instant, sleep, with_timeout};
 use crate::runtime::task::spawn;
@@ -206,7 +206,10 @@ impl RedisInner {
         // The work has run, so it also needs its cooldown if a new run has lacked the lease.
         let (is_stored, history) = (outcome == ReleaseReply::Released, &waiter.history);
         if let Some(lease) = cooling.filter(|_| is_stored || history.is_new_to(reply.run)) {
-            self.remember_cooldown(lease);
+            // The grace period of the next run outlasts a short cooldown, but this run's may not.
+            if !is_stored || lease.ttl > GRACE_PERIOD {
+                self.remember_cooldown(lease);
+            }
             if is_stored {
                 history.confirm(reply.run);
             } else {
