@@ -221,7 +221,7 @@ def test_g7_an_exit_during_a_failover_leaves_no_lock(
         file.touch()
         peers = [start(*programs[it], url, it, "1", file, "1", "120000", "2000") for it in programs]
         script = 'echo ready; read -r _; echo "cli in" >>"$0"; sleep 2'
-        run = [INSTALLED / "bin" / "fencelock", "run", "--url", url, "--ttl", "120", "cli"]
+        run = [str(INSTALLED / "bin/fencelock"), "run", "--url", url, "--ttl", "120", "cli"]
         peers.append(start(*run, "--", "sh", "-c", script, file))
         for peer in peers:
             assert peer.stdout is not None and peer.stdout.readline() == "ready\n"
