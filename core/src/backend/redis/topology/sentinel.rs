@@ -36,7 +36,7 @@ pub(crate) const PRIMARY_CACHE_TTL: Duration = Duration::from_millis(100);
 /// The most sentinels that a client connects to in addition to those of its URL.
 const MAX_DISCOVERED: usize = 16;
 
-/// The cure for a sentinel that rejects a command.
+/// The advice for an operator whose sentinel rejects a command.
 pub(crate) const REMEDY: &str = "give the sentinels' user +sentinel|master +sentinel|myid +sentinel|sentinels +sentinel|replicas";
 
 /// The sentinels that monitor one service.
