@@ -138,9 +138,9 @@ pub unsafe extern "C" fn fencelock_list(
 }
 
 /// Revokes all leases of a name, and hands the lock to the next waiter. Use this function only in
-/// emergencies, because the former holder may not find out until its next renewal, and keeps
-/// working alongside the next holder until then. This client's own leases of this name are
-/// lost at once, even if the call fails.
+/// emergencies, because the former holder keeps working alongside the next holder until it has
+/// found out and stopped. This client's own leases of this name are lost at once, even if the call
+/// fails.
 ///
 /// @param client The client.
 /// @param name UTF-8: the name of a lock.
