@@ -58,6 +58,7 @@ export async function sqlDatabase(server) {
     dialect,
     url: url.href,
     pool,
+    run: (sql) => pool.query(sql),
     restock: () => pool.query('UPDATE product SET stock = 1, sold = 0'),
     product: async () => (await rows(pool, 'SELECT stock, sold FROM product'))[0],
     async drop() {

@@ -53,6 +53,7 @@ async function sqliteDatabase(t) {
   return {
     dialect: 'sqlite',
     url,
+    run: (sql) => db.execute(sql),
     restock: () => db.execute('UPDATE product SET stock = 1, sold = 0'),
     product: async () => (await db.execute('SELECT stock, sold FROM product')).rows[0],
     drop: () => db.close(),
@@ -139,6 +140,19 @@ const MISTAKES = {
   async "g11: a lock doesn't re-enter"({ lock, target, sell }) {
     const body = () => lock.transaction(target, sell, { timeout: 0 })
     await assert.rejects(lock.transaction(target, body), /call lease.transaction/)
+  },
+
+  async 'g11: a table without its CHECK rejects an overtaken holder'({ lock, target, sell, run }) {
+    if (target.dialect === 'mongodb') return
+    const table = testHooks().fenceTableForTest(target.dialect)
+    await run('DROP TABLE fencelock_fence')
+    await run(table.replace(/,\s+CONSTRAINT .*/, ''))
+    await using late = await lock.acquire()
+    await late.transaction(target, () => {})
+    await run('UPDATE fencelock_fence SET token = token + 1')
+    await assert.rejects(late.transaction(target, sell), /another holder has written/)
+    await run('DROP TABLE fencelock_fence')
+    await run(table)
   },
 
   async 'a nested call rolls back with the outer one'({ lock, target, sell }) {

@@ -1,5 +1,6 @@
 """The parts that the targets of ``test_scenarios.py`` share: a shop and its database."""
 
+import re
 import uuid
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
@@ -41,6 +42,20 @@ class Store:
         """Puts one unit in stock, and deletes all sales."""
         self.run("UPDATE product SET stock = 1")
         self.run("DELETE FROM sale")
+
+    @contextmanager
+    def without_check(self) -> Iterator[None]:
+        """Replaces the fence's table with one that lacks the CHECK, as Prisma creates it."""
+        complete = _native.fence_table(self._engine.dialect.name)
+        generated = re.sub(r",\s+CONSTRAINT .*", "", complete)
+        assert "CHECK" not in generated
+        self.run("DROP TABLE fencelock_fence")
+        self.run(generated)
+        try:
+            yield
+        finally:
+            self.run("DROP TABLE fencelock_fence")
+            self.run(complete)
 
     def sales(self) -> int:
         return int(self.run("SELECT count(*) FROM sale"))

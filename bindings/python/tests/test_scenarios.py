@@ -16,7 +16,7 @@ from sqlalchemy import NullPool, create_engine, text
 import fencelock
 import scenario_drivers as drivers
 import scenario_sqlalchemy as orm
-from fencelock import Client, FencelockError, LockTimeout
+from fencelock import Client, FencelockError, LockLost, LockTimeout
 from fencelock.fence.coroutines import run_blocking
 from scenario_django import DjangoShop
 from scenario_targets import Shop, Store
@@ -219,6 +219,20 @@ def test_g11_scenario(
     elif not (scenario == "commit_inside" and sale.shop.writes_after_commit):
         assert sale.store.sales() <= 1
     assert not sale.lock.locked()
+
+
+@pytest.mark.parametrize(("shop", "kind"), [pair for pair in TARGETS if pair[1] != "mongodb"])
+def test_g11_a_table_without_its_check_rejects_an_overtaken_holder(
+    stores: Any, client: Client, name: str, shop: type[Shop], kind: str
+) -> None:
+    sale = Sale(shop, stores(kind), client, name)
+    with sale.store.without_check(), sale.lock.acquire() as lease:
+        newer = lease.token + 1
+        sale.store.run(f"INSERT INTO fencelock_fence (name, token) VALUES ('{name}', {newer})")
+        with pytest.raises(LockLost, match="another holder has written the fence"):
+            sale.run(lambda a: a.buy(lease))
+        assert sale.store.run("SELECT token FROM fencelock_fence") == newer
+        assert sale.store.sales() == 0
 
 
 @pytest.mark.slow

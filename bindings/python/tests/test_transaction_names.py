@@ -2,12 +2,12 @@
 
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, nullcontext
 from typing import Any
 
 import mysql.connector
 import pytest
-from sqlalchemy import Connection, Engine, create_engine, event, text
+from sqlalchemy import Connection, Engine, NullPool, create_engine, event, text
 from sqlalchemy.exc import DBAPIError
 
 import fencelock
@@ -19,6 +19,7 @@ from support import HANG_TIMEOUT, wait_until
 MYSQL = ["mariadb", "mysql"]
 SERVERS = ["postgresql", "pgbouncer", *MYSQL]
 each_server = pytest.mark.parametrize("kind", SERVERS)
+each_postgresql = pytest.mark.parametrize("kind", ["postgresql", "pgbouncer"])
 each_database = pytest.mark.parametrize("kind", [*SERVERS, "sqlite"])
 HIGH = 9_000_000_000_000_000_000
 
@@ -108,17 +109,36 @@ def test_g11_each_name_gets_its_own_token(
 
 @each_database
 @pytest.mark.parametrize("stale", [0, 2, 4])
+@pytest.mark.parametrize("has_check", [True, False])
 def test_g11_one_stale_name_rejects_all(
-    client: Client, name: str, store: Store, engine: Engine, stale: int
+    client: Client, name: str, store: Store, engine: Engine, stale: int, has_check: bool
 ) -> None:
     names = numbered(name, 5)
-    store.run(f"INSERT INTO fencelock_fence (name, token) VALUES ('{names[stale]}', {HIGH})")
-    for target in engine, Adapter(engine):
-        with client.lock_all(names).acquire() as lease, pytest.raises(LockLost):
-            lease.transaction(target).__enter__()
-        with pytest.raises(Conflict, match=f'"{names[stale]}".* {HIGH}'):
-            client.lock_all(names).transaction(target, timeout=0).__enter__()
-    assert tokens(engine) == {names[stale]: HIGH}
+    with nullcontext() if has_check else store.without_check():
+        store.run(f"INSERT INTO fencelock_fence (name, token) VALUES ('{names[stale]}', {HIGH})")
+        for target in engine, Adapter(engine):
+            with (
+                client.lock_all(names).acquire() as lease,
+                pytest.raises(LockLost),
+                lease.transaction(target),
+            ):
+                pass
+            with pytest.raises(Conflict, match=f'"{names[stale]}".* {HIGH}'):
+                client.lock_all(names).transaction(target, timeout=0).__enter__()
+        assert tokens(engine) == {names[stale]: HIGH}
+
+
+@pytest.mark.parametrize("kind", MYSQL)
+@pytest.mark.parametrize("count", [1, 3])
+def test_g11_mysql_needs_neither_the_check_nor_strict_mode(
+    client: Client, name: str, store: Store, count: int
+) -> None:
+    lax = create_engine(store.url, connect_args={"sql_mode": ""}, poolclass=NullPool)
+    names = numbered(name, count)
+    with store.without_check(), client.lock_all(names).acquire() as lease:
+        store.run(f"INSERT INTO fencelock_fence (name, token) VALUES ('{names[-1]}', {HIGH})")
+        with pytest.raises(LockLost), lease.transaction(lax):
+            pass
 
 
 @each_server
@@ -193,6 +213,90 @@ def test_a_frozen_holder_of_a_middle_name_is_named_and_evicted(
             thread.submit(enter, timeout=0).result()
         thread.submit(enter, timeout=HANG_TIMEOUT, evict_stale=True).result()
         frozen.execute(text("SELECT 1"))
+
+
+@each_postgresql
+@pytest.mark.parametrize(("blocks", "size"), [(1, 5000), (40, 1), (3, 20)])
+def test_a_transaction_holds_few_advisory_locks(
+    client: Client, name: str, engine: Engine, blocks: int, size: int
+) -> None:
+    """PostgreSQL's lock table has room for 64 locks of each connection."""
+    count = "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid()"
+    with engine.connect() as db:
+        for _ in "inserted", "updated":
+            for block in range(blocks):
+                with client.lock_all(numbered(f"{name}/{block}", size)).transaction(
+                    db, commit=False
+                ):
+                    pass
+            assert db.scalar(text(count)) == 35
+            db.commit()
+
+
+@each_postgresql
+@pytest.mark.slow
+@pytest.mark.parametrize("is_joined", [False, True])
+def test_a_frozen_holder_of_many_names_is_evicted_and_its_neighbour_is_not(
+    client: Client, name: str, engine: Engine, is_joined: bool
+) -> None:
+    names = numbered(name, 200)
+    with client.lock_all(names).transaction(engine):
+        pass
+
+    def enter(keys: list[str], **options: Any) -> None:
+        with engine.connect() as db:
+            if is_joined:
+                db.execute(text("SELECT 1"))
+            with client.lock_all(keys).transaction(db, **options):
+                assert db.scalar(text("SHOW lock_timeout")) == "0"
+
+    with engine.connect() as neighbour, engine.connect() as frozen:
+        if is_joined:
+            frozen.execute(text("SELECT 1"))
+        for db, keys in (neighbour, names[::2]), (frozen, names[1::2]):
+            with client.lock_all(keys).transaction(db, commit=False):
+                session = db.scalar(text("SELECT pg_backend_pid()"))
+        for keys in [names[151]], ["a", names[151]]:
+            with pytest.raises(LockTimeout, match=f"database session {session}\\."):
+                enter(keys, timeout=0)
+        enter([names[151]], timeout=HANG_TIMEOUT, evict_stale=True)
+        with pytest.raises(DBAPIError):
+            frozen.execute(text("SELECT 1"))
+        neighbour.commit()
+
+
+@each_postgresql
+@pytest.mark.slow
+def test_g11_a_new_row_of_a_large_transaction_blocks_and_ends_no_session(
+    client: Client, name: str, engine: Engine
+) -> None:
+    names = numbered(name, 200)
+    with engine.connect() as neighbour, engine.connect() as frozen:
+        for db, keys in (neighbour, names[::2]), (frozen, names[1::2]):
+            with client.lock_all(keys).transaction(db, commit=False):
+                pass
+        with pytest.raises(LockTimeout, match="still open in the database"):
+            client.lock(names[151]).transaction(engine, timeout=2.5, evict_stale=True).__enter__()
+        frozen.commit()
+        neighbour.commit()
+    assert sorted(tokens(engine)) == names
+
+
+@pytest.mark.parametrize("kind", ["postgresql"])
+def test_the_lookup_of_a_large_transaction_does_not_wait_for_the_table(
+    client: Client, name: str, engine: Engine
+) -> None:
+    def enter() -> None:
+        with client.lock(name).transaction(engine, timeout=0):
+            pass
+
+    with (
+        ThreadPoolExecutor(1) as thread,
+        client.lock_all(numbered(name, 20)).transaction(engine) as db,
+    ):
+        db.execute(text("LOCK TABLE fencelock_fence"))
+        with pytest.raises(LockTimeout, match="locked the table"):
+            thread.submit(enter).result(HANG_TIMEOUT)
 
 
 @each_database

@@ -124,6 +124,15 @@ def test_the_database_rejects_a_lease_that_seems_valid(shop: Engine, language: s
 
 
 @pytest.mark.slow
+@LANGUAGES
+def test_the_fence_needs_no_constraint_on_its_table(shop: Engine, language: str) -> None:
+    drop = "ALTER TABLE fencelock_fence DROP CONSTRAINT fencelock_lock_lost"
+    with shop.begin() as connection:
+        connection.execute(text(drop))
+    assert sold_after_force_release(shop, language, "two transactions") == (1, 0)
+
+
+@pytest.mark.slow
 def test_redisson_competes_with_its_watchdog_on() -> None:
     product = f"java/{uuid.uuid4()}"
     server = redis.Redis.from_url(os.environ["FENCELOCK_TEST_REDIS_URL"])
@@ -138,15 +147,6 @@ def test_redisson_competes_with_its_watchdog_on() -> None:
 
 
 # These tests leave out a part of the protocol, so the unit is sold twice.
-
-
-@pytest.mark.slow
-@LANGUAGES
-def test_without_its_constraint_the_fence_lets_everybody_in(shop: Engine, language: str) -> None:
-    drop = "ALTER TABLE fencelock_fence DROP CONSTRAINT fencelock_lock_lost"
-    with shop.begin() as connection:
-        connection.execute(text(drop))
-    assert sold_after_force_release(shop, language, "two transactions") == (2, 0)
 
 
 def test_a_plain_lock_that_is_lost_oversells(shop: Engine) -> None:

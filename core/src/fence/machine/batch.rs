@@ -12,6 +12,7 @@ use super::Dialect::{self, H2, Mariadb, Mongodb, Mysql, Postgresql, Sqlite};
 use super::sql::{self, COLUMN, Statement, key, mysql, postgresql};
 use super::{Attempt, Row};
 use crate::protocol::owner::OwnerId;
+use crate::token::Token;
 
 /// PostgreSQL's table for the values of [`arrays`].
 const UNNEST: &str = "unnest(CAST(CAST(? AS text) AS text[]), CAST(CAST(? AS text) AS bigint[])) \
@@ -67,12 +68,13 @@ fn hex_names(rows: &[Row]) -> impl Iterator<Item = String> {
 /// Works like [`postgresql::write`]. The waits at all rows share `limit`.
 pub(super) fn write_postgresql(
     rows: &[Row],
+    highest: Token,
     id: OwnerId,
     limit: Duration,
     previous: Option<String>,
 ) -> Statement {
     if let [(name, token)] = rows {
-        return postgresql::write(name, *token, id, limit, previous);
+        return postgresql::write(name, *token, highest, id, limit, previous);
     }
     let (upsert, finish) = (postgresql::UPSERT, postgresql::FINISH);
     let sql = format!(
@@ -85,17 +87,30 @@ pub(super) fn write_postgresql(
          SELECT min(fencelock) AS fencelock, {finish} FROM written"
     );
     let ([names, tokens], limit) = (arrays(rows), limit.as_millis().to_string());
-    let values = [limit, names, tokens, id.to_string(), previous.unwrap_or_default()];
+    let (highest, previous) = (highest.to_string(), previous.unwrap_or_default());
+    let values = [limit, names, tokens, highest.clone(), highest, id.to_string(), previous];
     Statement::formatted(Postgresql, sql, COLUMN).with(values)
 }
 
-/// Returns the index of the first row for which [`postgresql::blocker`] can find a session.
+/// Returns the index of the first row whose name is the label of another session.
 pub(super) fn first_held_postgresql(rows: &[Row]) -> Statement {
+    first_labelled(rows, "CAST(n - 1 AS text)", "", "name")
+}
+
+/// Returns the index of the first row that a large transaction holds, and that transaction's label.
+///
+/// The committed version of a row has the id of its open writer, so this query misses a new row.
+pub(super) fn first_held_by_large_postgresql(rows: &[Row]) -> Statement {
+    let (join, label) = ("JOIN fencelock_fence AS f USING (name)", "concat('~fl', f.xmax)");
+    first_labelled(rows, &format!("concat(n - 1, ' ', {label})"), join, label)
+}
+
+fn first_labelled(rows: &[Row], result: &str, join: &str, label: &str) -> Statement {
     // `IS TRUE` makes the planner hash the labels, whose number it underestimates in a join.
     let sql = format!(
-        "WITH {} SELECT CAST(n - 1 AS text) AS fencelock FROM {UNNEST} \
+        "WITH {} SELECT {result} AS fencelock FROM {UNNEST} {join} \
          WHERE (CAST(hashtext(concat(CAST(CAST('fencelock_fence' AS regclass) AS oid), \
-           ' high ', name)) AS oid) IN (SELECT classid FROM label)) IS TRUE ORDER BY n LIMIT 1",
+           ' high ', {label})) AS oid) IN (SELECT classid FROM label)) IS TRUE ORDER BY n LIMIT 1",
         postgresql::LABEL
     );
     Statement::formatted(Postgresql, sql, COLUMN).with(arrays(rows))
@@ -123,7 +138,7 @@ pub(super) fn write_mysql(rows: &[Row], id: OwnerId, seen: Option<String>) -> St
          SELECT new_name, new_token, CONCAT(CONNECTION_ID(), ' ', ?) FROM {lease} \
          WHERE n < CAST(? AS signed) ORDER BY n \
          ON DUPLICATE KEY UPDATE token = CASE \
-           WHEN token > new_token THEN -token \
+           WHEN token > new_token THEN (SELECT 1 UNION ALL SELECT 2) \
            WHEN seen IN ('any', CONCAT_WS(' ', token, transaction_id)) THEN new_token \
            ELSE token + 9223372036854775807 END, \
          transaction_id = CONCAT(CONNECTION_ID(), ' ', ?)"
@@ -157,13 +172,14 @@ pub(super) fn writers_mysql(rows: &[Row], fails_fast: bool) -> Statement {
     Statement::formatted(Mysql, sql, COLUMN).with(hex_names(rows))
 }
 
-/// Writes rows, and locks the whole database. A lower token violates the constraint.
+/// Writes rows, and locks the whole database. A lower token makes `abs` overflow.
 pub(super) fn write_sqlite(rows: &[Row]) -> Statement {
     let (list, values) = list(Sqlite, "(?, CAST(? AS integer))", rows);
     let sql = format!(
         "INSERT INTO fencelock_fence AS f (name, token) VALUES {list} \
          ON CONFLICT (name) DO UPDATE SET token = \
-           CASE WHEN f.token <= excluded.token THEN excluded.token ELSE -excluded.token END \
+           CASE WHEN f.token <= excluded.token THEN excluded.token \
+           ELSE abs(-9223372036854775807 - (f.token > excluded.token)) END \
          WHERE f.token <> excluded.token"
     );
     Statement::formatted(Sqlite, sql, None).with(values)

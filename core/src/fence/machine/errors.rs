@@ -4,7 +4,7 @@ use super::{Action, Dialect, Entry};
 use crate::diagnostics::describe::HumanDuration;
 use crate::error::{Error, ErrorKind, Result};
 
-/// The name of the constraint that rejects a stale holder.
+/// The name of the constraint that rejects a stale holder if you fence by hand.
 ///
 /// Match on this name in the error message, because error codes differ between database drivers.
 pub const CONSTRAINT_NAME: &str = "fencelock_lock_lost";
@@ -58,7 +58,7 @@ impl Cause {
         match (dialect, error.code, error.sqlstate.as_deref()) {
             _ if says(CONSTRAINT_NAME) => Cause::Rejected,
             (Some(Dialect::Mysql | Dialect::Mariadb), Some(code), _) => match code {
-                3819 | 4025 => Cause::Rejected,
+                1242 | 3819 | 4025 => Cause::Rejected,
                 1205 | 1969 | 3024 | 3572 => Cause::Busy,
                 1690 => Cause::StaleSnapshot,
                 1020 | 1213 => Cause::Transient,
@@ -87,7 +87,7 @@ impl Cause {
                 20 => Cause::Standalone,
                 _ => Cause::Other,
             },
-            (_, _, Some("23514")) => Cause::Rejected,
+            (_, _, Some("22012" | "23514")) => Cause::Rejected,
             // 57014 is a `statement_timeout` that is shorter than the wait at the row.
             (_, _, Some("55P03" | "57014")) => Cause::Busy,
             (_, _, Some("40001" | "40P01")) => Cause::Transient,
@@ -97,6 +97,7 @@ impl Cause {
             (_, _, Some("25P01" | "3B001")) => Cause::NoTransaction,
             (_, _, Some("42501")) => Cause::NotPermitted,
             // SQLite has one code for most errors, and never translates its messages.
+            (Some(Dialect::Sqlite), ..) if says("integer overflow") => Cause::Rejected,
             _ if says("database is locked") || says("table is locked") => Cause::Busy,
             _ if says("no such table") => Cause::TableMissing,
             _ if says("readonly database") => Cause::ReadOnly,

@@ -38,7 +38,8 @@ pub(crate) struct Options {
     /// doesn't limit your work.
     ///
     /// `None` waits forever, except where fencelock can't see whether you are blocking yourself: on
-    /// SQLite and H2, and in a joined MySQL transaction, a wait for the row ends after 30 s.
+    /// SQLite and H2, in a joined MySQL transaction, and under a lease behind a large PostgreSQL
+    /// transaction, a wait for the row ends after 30 s.
     pub(crate) timeout: Option<Duration>,
     /// Terminates the database session of a holder with a lower token, once this holder has waited
     /// a second at the fence row. Only PostgreSQL, MySQL and MariaDB support this.

@@ -2,6 +2,9 @@
 //!
 //! All values are bound as text, because drivers disagree about numbers and bytes. No text contains
 //! a value, so a driver prepares each statement once.
+//!
+//! No write relies on the table's `CHECK` to reject a lower token, because a generated migration
+//! can lack that constraint. It remains for transactions that users fence by hand.
 
 use std::borrow::Cow;
 use std::str::FromStr;
@@ -233,16 +236,27 @@ pub(super) mod postgresql {
         Statement::query(Postgresql, sql).with([limit.as_millis().to_string()])
     }
 
-    /// The end of an `INSERT` for [`write()`], which runs for each row.
+    /// The end of an `INSERT` for [`write()`], which runs for each row. It takes `highest` twice.
     pub(crate) const UPSERT: &str = "ON CONFLICT (name) DO UPDATE SET token = \
           CASE WHEN f.token <= excluded.token THEN excluded.token ELSE -excluded.token END \
         RETURNING concat(txid_current(), CASE CAST(xmin AS text) \
             WHEN CAST(mod(txid_current(), 4294967296) AS text) THEN ' top' ELSE ' savepoint' \
           END) AS fencelock, \
-          pg_try_advisory_xact_lock_shared(hashtext(concat(tableoid, ' high ', name)), \
-            CAST(CAST(token >> 32 AS bit(32)) AS int)) AS high, \
-          pg_try_advisory_xact_lock_shared(hashtext(concat(tableoid, ' low ', name)), \
-            CAST(CAST(token AS bit(32)) AS int)) AS low";
+          1 / CAST(token > 0 AS int) AS is_newest, \
+          CASE greatest(16, CAST(set_config('fencelock.rows', CAST(1 + \
+              CAST(concat('0', current_setting('fencelock.rows', true)) AS int) AS text), true) AS int)) \
+          WHEN 16 THEN \
+            pg_try_advisory_xact_lock_shared(hashtext(concat(tableoid, ' high ', name)), \
+              CAST(CAST(token >> 32 AS bit(32)) AS int)) AND \
+            pg_try_advisory_xact_lock_shared(hashtext(concat(tableoid, ' low ', name)), \
+              CAST(CAST(token AS bit(32)) AS int)) \
+          WHEN 17 THEN \
+            pg_try_advisory_xact_lock_shared(hashtext(concat(tableoid, ' large')), 0) AND \
+            pg_try_advisory_xact_lock_shared(hashtext(concat(tableoid, ' high ~fl', xmin)), \
+              CAST(CAST(CAST(CAST(? AS text) AS bigint) >> 32 AS bit(32)) AS int)) AND \
+            pg_try_advisory_xact_lock_shared(hashtext(concat(tableoid, ' low ~fl', xmin)), \
+              CAST(CAST(CAST(CAST(? AS text) AS bigint) AS bit(32)) AS int)) \
+          END AS is_labelled";
 
     /// The columns of [`write()`] that run after the last row. They take `id` and `previous`.
     pub(crate) const FINISH: &str = "set_config('fencelock.ids', \
@@ -252,16 +266,24 @@ pub(super) mod postgresql {
 
     /// Writes a row. Returns the transaction's id, and `top` unless a savepoint is open.
     ///
-    /// A lower token is negated, which violates the constraint. The statement also does three
-    /// things that last until the transaction ends, so they work behind PgBouncer:
+    /// A lower token is negated, which violates the constraint, or else causes a division by zero.
+    /// The statement also does three things that last until the transaction ends, so they work
+    /// behind PgBouncer:
     ///
     /// - It waits `limit` at most, and then restores `lock_timeout`. After [`limit_wait`], pass
     ///   that statement's result as `previous`.
     /// - It adds `id` to a setting, by which [`status`] recognises the transaction.
-    /// - It publishes both halves of the token as shared advisory locks, for [`blocker`].
+    /// - It publishes both halves of the token as shared advisory locks, with the name as their
+    ///   label. They exclude no one, and only serve [`blocker`].
+    ///
+    /// All sessions share a lock table with room for 64 locks each, so only the first 16 rows of a
+    /// transaction get a label. The 17th marks the transaction as large, and publishes the
+    /// attempt's `highest` token for all its rows. That label is `~fl` and the id of the
+    /// transaction or savepoint, which no name can equal.
     pub(crate) fn write(
         name: &Name,
         token: Token,
+        highest: Token,
         id: OwnerId,
         limit: Duration,
         previous: Option<String>,
@@ -277,6 +299,8 @@ pub(super) mod postgresql {
             name.as_str().into(),
             token.to_string(),
             limit,
+            highest.to_string(),
+            highest.to_string(),
             id.to_string(),
             previous.unwrap_or_default(),
         ];
@@ -298,7 +322,16 @@ pub(super) mod postgresql {
         AND mode = 'ShareLock' AND pid <> pg_backend_pid() AND database = \
           (SELECT oid FROM pg_database WHERE datname = current_database()))";
 
-    /// Prefixes a query with `holder`: the `pid` and `token` of other transactions at a row.
+    /// Returns a row if another open transaction has rows without a label of their own.
+    pub(crate) fn any_large() -> Statement {
+        let sql = format!(
+            "WITH {LABEL} SELECT 'large' AS fencelock FROM label WHERE classid = CAST(hashtext( \
+               concat(CAST(CAST('fencelock_fence' AS regclass) AS oid), ' large')) AS oid) LIMIT 1"
+        );
+        Statement::formatted(Postgresql, sql, COLUMN)
+    }
+
+    /// Prefixes a query with `holder`: the `pid` and `token` of other transactions with a label.
     fn with_holder(query: &str) -> Statement {
         let sql = format!(
             "WITH fence AS (SELECT CAST(CAST('fencelock_fence' AS regclass) AS oid) AS id, \
@@ -312,20 +345,19 @@ pub(super) mod postgresql {
         Statement::formatted(Postgresql, sql, COLUMN)
     }
 
-    /// Returns the token and the session of the transaction that holds a row.
-    pub(crate) fn blocker(name: &Name) -> Statement {
-        with_holder("SELECT concat(token, ' ', pid) AS fencelock FROM holder")
-            .with([name.as_str().into()])
+    /// Returns the token and the session of the transaction that has published `label`.
+    pub(crate) fn blocker(label: &str) -> Statement {
+        with_holder("SELECT concat(token, ' ', pid) AS fencelock FROM holder").with([label.into()])
     }
 
-    /// Ends the session that holds a row with a lower token. It repeats the lookup, so that the
-    /// session has the least time to move on.
-    pub(crate) fn evict(name: &Name, token: Token) -> Statement {
+    /// Ends the session that has published `label` with a lower token. It repeats the lookup, so
+    /// that the session has the least time to move on.
+    pub(crate) fn evict(label: &str, token: Token) -> Statement {
         with_holder(
             "SELECT CAST(pg_terminate_backend(pid) AS text) AS fencelock FROM holder \
              WHERE token < CAST(CAST(? AS text) AS bigint)",
         )
-        .with([name.as_str().into(), token.to_string()])
+        .with([label.into(), token.to_string()])
     }
 }
 
@@ -383,15 +415,15 @@ pub(super) mod mysql {
 
     /// Writes a row, and records the session and `id` in it.
     ///
-    /// A lower token is negated, which violates the constraint.
+    /// A lower token runs a subquery with too many rows, which is an error in every `sql_mode`.
     ///
     /// `seen` is the result of [`writer`] in this transaction. If the row has changed since, the
-    /// snapshot is too old. The sum then overflows, which is an error in every `sql_mode`.
+    /// snapshot is too old. The sum then overflows, which is another such error.
     pub(crate) fn write(name: &Name, token: Token, id: OwnerId, seen: Option<String>) -> Statement {
         let sql = "INSERT INTO fencelock_fence (name, token, transaction_id) \
             VALUES (UNHEX(?), CAST(? AS signed), CONCAT(CONNECTION_ID(), ' ', ?)) \
             ON DUPLICATE KEY UPDATE token = CASE \
-              WHEN token > CAST(? AS signed) THEN -token \
+              WHEN token > CAST(? AS signed) THEN (SELECT 1 UNION ALL SELECT 2) \
               WHEN CAST(? AS binary) IN ('any', CONCAT_WS(' ', token, transaction_id)) \
                 THEN CAST(? AS signed) \
               ELSE token + 9223372036854775807 END, \

@@ -43,12 +43,15 @@ fn an_error_is_recognised_by_the_fact_that_its_driver_reports() {
     use Dialect::{Mongodb, Mysql, Postgresql, Sqlite};
     for (dialect, code, sqlstate, message, expected) in [
         (Mysql, None, None, "violates `fencelock_lock_lost`", Cause::Rejected),
+        (Mysql, Some(1242), None, "", Cause::Rejected),
         (Mysql, Some(3819), None, "", Cause::Rejected),
         (Mysql, Some(4025), None, "", Cause::Rejected),
         // Connector/J reports a lock timeout with the state of a deadlock.
         (Mysql, Some(1205), Some("40001"), "", Cause::Busy),
         (Mysql, Some(2013), Some("40001"), "", Cause::Other),
         (Postgresql, Some(0), Some("23514"), "", Cause::Rejected),
+        (Postgresql, None, Some("22012"), "", Cause::Rejected),
+        (Sqlite, Some(1), None, "integer overflow", Cause::Rejected),
         (Postgresql, None, Some("57014"), "", Cause::Busy),
         (Postgresql, None, Some("40P01"), "", Cause::Transient),
         (Sqlite, Some(6), None, "database table is locked", Cause::Busy),

@@ -48,11 +48,21 @@ enum Lookup {
 }
 
 /// The open transaction of another session, which holds the row with the index `row`.
-#[derive(Clone, Copy)]
 struct Blocker {
     row: usize,
     session: u64,
     token: u64,
+    /// The label of a large transaction on PostgreSQL. `token` is then the highest of its tokens.
+    label: Option<String>,
+}
+
+impl Blocker {
+    /// Parses a text that begins with the token and the session.
+    fn parse(row: usize, text: &str, label: Option<String>) -> Option<Self> {
+        let mut numbers = text.split(' ').map(|word| word.parse().ok());
+        let token = numbers.next()??;
+        Some(Blocker { row, session: numbers.next()??, token, label })
+    }
 }
 
 /// The reason why an attempt stopped.
@@ -259,7 +269,13 @@ impl<'a> Writer<'a> {
 
     /// Finds the session that holds a row. Then fails, evicts that session, or keeps waiting.
     async fn handle_blocker(&mut self, rows: Range<usize>) -> Result<(), Stop> {
-        let blocker = self.find_blocker(rows.clone()).await?;
+        let mut blocker = self.find_blocker(rows.clone()).await?;
+        let may_be_large = blocker.is_none()
+            && self.attempt.dialect == Dialect::Postgresql
+            && self.port.execute(postgresql::any_large()).await?.is_some();
+        if may_be_large {
+            blocker = self.find_large_blocker(rows.clone()).await?;
+        }
         if blocker.is_none() {
             // The session's limit for a statement may be too short for so many rows.
             self.entry.retries.max_rows = Some(rows.len().div_ceil(2));
@@ -269,7 +285,7 @@ impl<'a> Writer<'a> {
         let own_token = |row: usize| self.attempt.rows[row].1.get();
         match blocker {
             // Parallel transactions of one lease take turns. A nested one would wait forever.
-            Some(Blocker { row, session, token })
+            Some(Blocker { row, session, token, label: None })
                 if token == own_token(row)
                     && (!self.attempt.start.can_restart()
                         || waited >= RETRY_BUDGET
@@ -284,13 +300,18 @@ impl<'a> Writer<'a> {
             _ if now >= self.entry.deadline => {
                 Err(Stop::Error(self.entry.blocked_error(blocker.map(|found| found.session))))
             }
-            Some(Blocker { row, session, token })
+            Some(Blocker { row, session, token, label })
                 if self.entry.options.evict_stale
                     && is_held
                     && token < own_token(row)
                     && waited >= SLICE =>
             {
-                self.evict(row, session).await
+                self.evict(row, session, label).await
+            }
+            Some(Blocker { row, token, .. }) if token < own_token(row) => Ok(()),
+            // The large transaction may belong to this lease, unless this call has acquired it.
+            _ if may_be_large && !self.entry.owns_lease => {
+                self.entry.check_unknown_blocker(now).map_err(Stop::Error)
             }
             // MongoDB needs no such limit, because its server ends a transaction after a minute.
             None if self.attempt.dialect != Dialect::Mongodb && !self.can_find_blocker() => {
@@ -324,11 +345,28 @@ impl<'a> Writer<'a> {
             }
             _ => None,
         };
-        Ok(found.and_then(|(index, text)| {
-            let mut numbers = text.split(' ').map(|word| word.parse().ok());
-            let token = numbers.next()??;
-            Some(Blocker { row: start + index, session: numbers.next()??, token })
-        }))
+        Ok(found.and_then(|(index, text)| Blocker::parse(start + index, &text, None)))
+    }
+
+    /// Works like `find_blocker` on PostgreSQL, for rows that have no label of their own.
+    async fn find_large_blocker(&self, rows: Range<usize>) -> Result<Option<Blocker>, Cause> {
+        let (port, start, rows) = (self.port, rows.start, &self.attempt.rows[rows]);
+        // This lookup reads the table, which may be locked. The savepoint undoes the limit.
+        port.execute(sql::savepoint(self.attempt)).await?;
+        port.execute(postgresql::limit_wait(MIN_SLICE)).await?;
+        let found = port.execute(batch::first_held_by_large_postgresql(rows)).await;
+        port.execute(sql::rollback_to(self.attempt)).await?;
+        port.execute(sql::release(self.attempt)).await?;
+        let found = match found {
+            Err(Cause::Busy) => String::new(),
+            found => found?.unwrap_or_default(),
+        };
+        let Some((index, label)) = found.split_once(' ') else { return Ok(None) };
+        let Some(index) = index.parse().ok().filter(|index: &usize| *index < rows.len()) else {
+            return Ok(None);
+        };
+        let text = port.execute(postgresql::blocker(label)).await?;
+        Ok(text.and_then(|text| Blocker::parse(start + index, &text, Some(label.to_owned()))))
     }
 
     async fn find_open_writer_postgresql(
@@ -344,7 +382,8 @@ impl<'a> Writer<'a> {
                 .and_then(|text| text.parse().ok()),
         };
         let Some(index) = index.filter(|index| *index < rows.len()) else { return Ok(None) };
-        Ok(self.port.execute(postgresql::blocker(&rows[index].0)).await?.map(|text| (index, text)))
+        let found = self.port.execute(postgresql::blocker(rows[index].0.as_str())).await?;
+        Ok(found.map(|text| (index, text)))
     }
 
     async fn find_open_writer_mysql(&self, rows: &[Row]) -> Result<Option<(usize, String)>, Cause> {
@@ -363,11 +402,13 @@ impl<'a> Writer<'a> {
         Ok(open.map(|(index, (dirty, _))| (index, dirty.to_owned())))
     }
 
-    async fn evict(&self, row: usize, session: u64) -> Result<(), Stop> {
+    async fn evict(&self, row: usize, session: u64, label: Option<String>) -> Result<(), Stop> {
         let (name, token) = &self.attempt.rows[row];
         tracing::warn!(lock = %name, session, "ending the database session of a stale holder");
         let statement = match self.attempt.dialect {
-            Dialect::Postgresql => postgresql::evict(name, *token),
+            Dialect::Postgresql => {
+                postgresql::evict(label.as_deref().unwrap_or(name.as_str()), *token)
+            }
             _ => mysql::kill(session),
         };
         match self.port.execute(statement).await {
@@ -429,11 +470,13 @@ impl<'a> Writer<'a> {
         if self.limits_table_wait() {
             previous = Some(port.query(postgresql::limit_wait(self.slice())).await?);
         }
+        let tokens = self.attempt.rows.iter().map(|(_, token)| *token);
+        let highest = tokens.fold(self.attempt.rows[0].1, Ord::max);
         let mut result = Err(Cause::NoResult);
         for rows in self.batches() {
             let rows = self.begin_batch(rows);
-            result =
-                port.query(batch::write_postgresql(rows, id, self.slice(), previous.take())).await;
+            let write = batch::write_postgresql(rows, highest, id, self.slice(), previous.take());
+            result = port.query(write).await;
             if result.is_err() {
                 break;
             }

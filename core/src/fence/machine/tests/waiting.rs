@@ -17,6 +17,14 @@ impl Script {
             .on(MYSQL_WRITER, value(&format!("{token} 9 open")))
             .on(MYSQL_WRITER, value("30 8 committed"))
     }
+
+    /// Lets the next write wait `millis` for a row without a label. `highest` is the highest token
+    /// of its writer, session 9, if the row shows that writer.
+    fn block_by_large(&mut self, millis: u64, highest: Option<u64>) -> &mut Self {
+        self.block(millis).on(PG_BLOCKER, Ok(None)).on(PG_ANY_LARGE, value("large"));
+        let Some(token) = highest else { return self };
+        self.on(PG_HELD_BY_LARGE, value("0 ~fl700")).on(PG_BLOCKER, value(&format!("{token} 9")))
+    }
 }
 
 #[test]
@@ -218,6 +226,34 @@ fn the_eviction_concerns_the_name_that_is_blocked() {
     script.names = two_batches(Postgresql);
     script.on(UPSERT, value("700 top")).block_by(1_000, 40).enter(Start::Own).unwrap();
     assert_eq!(script.ran(PG_EVICT)[0].values(), ["004096", "50"]);
+}
+
+#[test]
+fn a_large_transaction_is_only_evicted_if_its_row_shows_it_and_all_its_tokens_are_lower() {
+    for (highest, expected) in
+        [(Some(TOKEN - 1), &["~fl700", "50"][..]), (Some(TOKEN), &[]), (None, &[])]
+    {
+        for start in STARTS {
+            let mut script = Script::for_lock(Postgresql, EVICT);
+            assert_eq!(script.block_by_large(1_000, highest).enter(start).unwrap(), Action::Done);
+            let evicted = script.ran(PG_EVICT).into_iter().flat_map(Statement::values);
+            assert_eq!(evicted.collect::<Vec<_>>(), expected);
+        }
+    }
+}
+
+#[test]
+fn g11_a_wait_for_a_large_transaction_only_ends_if_it_may_belong_to_the_lease() {
+    let wait = |mut script: Script, millis, highest| {
+        script.block_by_large(millis, highest).enter(Start::Own)
+    };
+    let lease = || Script::for_lease(Postgresql, Options::default());
+    for highest in [None, Some(TOKEN), Some(TOKEN + 1)] {
+        assert_eq!(wait(lease(), 29_999, highest).unwrap(), Action::Done);
+        assert_fails(wait(lease(), 30_000, highest), ErrorKind::Timeout, "the fence for 30 s");
+        assert_eq!(wait(Script::new(Postgresql), 60_000, highest).unwrap(), Action::Done);
+    }
+    assert_eq!(wait(lease(), 60_000, Some(TOKEN - 1)).unwrap(), Action::Done);
 }
 
 #[test]

@@ -161,6 +161,20 @@ class TransactionTest {
 
     @ParameterizedTest
     @MethodSource("dev.fencelock.Support#databases")
+    void aTableWithoutItsCheckRejectsAnOvertakenHolder(String kind) throws Exception {
+        DataSource source = open(kind);
+        Shop.run(source, "DROP TABLE fencelock_fence");
+        Shop.run(source, Fence.createTable(kind).replaceAll(",\\s+CONSTRAINT .*", ""));
+        try (RustLock held = lock.acquire()) {
+            held.runInTransaction(source, Shop::sell);
+            Shop.run(source, "UPDATE fencelock_fence SET token = token + 1");
+            assertThrows(LockLostException.class, () -> held.runInTransaction(source, Shop::sell));
+        }
+        assertEquals(99, shop.stock());
+    }
+
+    @ParameterizedTest
+    @MethodSource("dev.fencelock.Support#databases")
     void aHolderThatWasOvertakenBeforeItsFirstStatementRetries(String kind) throws Exception {
         DataSource source = open(kind);
         AtomicInteger attempts = new AtomicInteger();
