@@ -20,6 +20,8 @@ pub(crate) struct BackendUrl {
     pub(crate) scheme: String,
     /// The whole URL, except the options that begin with `fl.`.
     pub(crate) url: String,
+    /// The query as it is written, with the options that begin with `fl.`.
+    query: String,
     /// True if a password can be in any part of the URL; see [`is_ambiguous`].
     is_ambiguous: bool,
 }
@@ -93,7 +95,9 @@ impl BackendUrl {
                 "the URL contains the control character or invisible mark {found:?}; remove it, or percent-encode it"
             )));
         }
-        let url = BackendUrl { is_ambiguous: is_ambiguous(whole), scheme, url };
+        let query = whole.split_once('?').map_or("", |(_, query)| query).to_owned();
+        let url = BackendUrl { is_ambiguous: is_ambiguous(whole), scheme, url, query }
+            .without_spaces_between_hosts();
         url.check_sizes()?;
         CLIENT.check_texts(&options)?;
         let is_socket = |host: &str| host.starts_with("%2F") || host.starts_with("%2f");
@@ -105,10 +109,22 @@ impl BackendUrl {
         }
         if url.hosts_to_check().any(|host| host.contains(char::is_whitespace) && !is_socket(host)) {
             return Err(Error::invalid(
-                "the URL has whitespace in or between its hosts; remove it",
+                "the URL has whitespace in a host; remove it, or put a comma between two hosts",
             ));
         }
         Ok((url, options))
+    }
+
+    /// Removes the spaces around each comma in the list of hosts, as in `a:2181, b:2181`.
+    fn without_spaces_between_hosts(self) -> Self {
+        let Some((_, rest)) = self.split_login() else { return self };
+        let login = &self.url[..self.url.len() - rest.len()];
+        let (hosts, tail) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
+        if !hosts.contains(',') {
+            return self;
+        }
+        let hosts = Vec::from_iter(hosts.split(',').map(|host| host.trim_matches(' '))).join(",");
+        BackendUrl { url: format!("{login}{hosts}{tail}"), ..self }
     }
 
     fn check_sizes(&self) -> Result<()> {
@@ -204,6 +220,30 @@ impl BackendUrl {
         })
     }
 
+    /// Names a query parameter for an error, as in `the parameter ssl_ciphers`.
+    ///
+    /// A password with an unencoded `&` or `?` looks like more parameters. So a parameter only gets
+    /// its number if it follows a password, precedes an `@`, or doesn't look like `name=value`.
+    pub(crate) fn describe_parameter(&self, name: &str) -> String {
+        let pairs = Vec::from_iter(self.query.split('&'));
+        let key = |pair: &str| {
+            decode_query_component(pair.split('=').next().unwrap_or(pair)).unwrap_or_default()
+        };
+        let Some(at) = pairs.iter().position(|pair| key(pair) == name) else {
+            return "a parameter".to_owned();
+        };
+        let is_name_char = |c: char| c.is_ascii_alphanumeric() || "_-.".contains(c);
+        let is_safe = pairs[at].contains('=')
+            && (1..=64).contains(&name.len())
+            && name.chars().all(is_name_char)
+            && !pairs[..at].iter().any(|pair| is_secret(&key(pair)))
+            && !pairs[at..].iter().any(|pair| pair.contains('@'));
+        if is_safe {
+            return format!("the parameter {name}");
+        }
+        format!("parameter number {} (its name could be part of a password)", at + 1)
+    }
+
     /// Rejects a client option whose `fl.` is missing or misspelled, and names the right spelling.
     pub(crate) fn reject_unprefixed_options(&self) -> Result<()> {
         let is_redis = matches!(self.backend_kind()?, BackendKind::Redis | BackendKind::Quorum);
@@ -239,10 +279,7 @@ impl BackendUrl {
             .with(login.password.as_deref())
             .with(decode(&login.password).as_deref());
         self.options().fold(passwords, |passwords, (name, value)| {
-            // MongoDB's `authMechanismProperties` can contain a session token.
-            let name = name.to_ascii_lowercase();
-            let is_secret = name.contains("pass") || name == "authmechanismproperties";
-            passwords.with(is_secret.then_some(&value))
+            passwords.with(is_secret(&name).then_some(&value))
         })
     }
 
@@ -318,6 +355,13 @@ impl std::fmt::Debug for BackendUrl {
     }
 }
 
+/// Returns true if the query parameter with this name holds a secret.
+fn is_secret(name: &str) -> bool {
+    // MongoDB's `authMechanismProperties` can contain a session token.
+    let name = name.to_ascii_lowercase();
+    name.contains("pass") || name == "authmechanismproperties"
+}
+
 /// Returns the text between `://` and the last `@`, unless the URL has a path instead of a host.
 fn credentials(url: &str) -> Option<&str> {
     let (credentials, _) = url.split_once("://")?.1.rsplit_once('@')?;
@@ -345,11 +389,14 @@ fn reject_slips(url: &str) -> Result<()> {
         let message = "the scheme sentinel:// is Celery's own; write redis-sentinel://host:port,host:port/service, with Celery's master_name as the service";
         return Err(Error::new(ErrorKind::Unsupported, message));
     }
+    let compact = lower.replace(' ', "");
     let fault = if slips::has_comment(url) {
         "is followed by a # comment; remove the comment, or write a # that you mean as %23"
     } else if has_stray_end(url.split('?').next().unwrap_or_default()) {
         "has a quote or whitespace at its start, or at the end of its path; remove it, or percent-encode it if it belongs to the path"
-    } else if [';', ','].iter().any(|separator| lower.contains(&format!("{separator}{scheme}://")))
+    } else if [';', ',']
+        .iter()
+        .any(|separator| compact.contains(&format!("{separator}{scheme}://")))
     {
         "is a list of several URLs; give one URL, with commas between the hosts of a cluster, a quorum, a replica set or the sentinels"
     } else {
@@ -482,6 +529,32 @@ mod tests {
             ("memory:", ""),
         ] {
             assert_eq!(BackendUrl::parse(url).unwrap().0.hosts(), hosts);
+        }
+    }
+
+    #[test]
+    fn g10_only_the_spaces_between_hosts_are_removed() {
+        for (url, expected) in [
+            ("zookeeper://a:1, b:2 ,  c/d, e", "zookeeper://a:1,b:2,c/d, e"),
+            ("mongodb://u:p, q@a, [::1]?appName=b, c", "mongodb://u:p, q@a,[::1]?appName=b, c"),
+            ("file:///a, b", "file:///a, b"),
+            ("memory:a, b", "memory:a, b"),
+        ] {
+            assert_eq!(BackendUrl::parse(url).unwrap().0.url, expected);
+        }
+    }
+
+    #[test]
+    fn g10_a_parameter_is_named_unless_it_could_be_part_of_a_password() {
+        for (rest, expected) in [
+            ("u:p@h?db=1&x=1&password=p", "the parameter x"),
+            ("h?password=p&x=1", "parameter number 2"),
+            ("h?fl.sentinel_password=p&db=1&x=1", "parameter number 3"),
+            ("p?x=1&y@h", "parameter number 1"),
+            ("h?x", "parameter number 1"),
+        ] {
+            let (url, _) = BackendUrl::parse(&format!("redis://{rest}")).unwrap();
+            assert!(url.describe_parameter("x").starts_with(expected), "{rest}");
         }
     }
 

@@ -28,6 +28,10 @@ impl Address {
         let rest = rest.strip_prefix("//").ok_or_else(|| invalid_url("// is missing"))?;
         let asks_for_sasl = rest.ends_with("?auth=sasl");
         let rest = rest.trim_end_matches("?auth=sasl");
+        if let Some((name, _)) = target.options().find(|(name, _)| name != "auth") {
+            let parameter = target.describe_parameter(&name);
+            return Err(invalid_url(&format!("fencelock doesn't support {parameter}")));
+        }
         if rest.contains("?auth=") {
             let message = "fencelock supports only auth=sasl (DIGEST-MD5) in a ZooKeeper URL";
             return Err(Error::new(ErrorKind::Unsupported, message));

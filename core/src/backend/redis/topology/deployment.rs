@@ -12,27 +12,38 @@ const REDIS_PORT: u16 = 6379;
 const SENTINEL_PORT: u16 = 26379;
 const URL_SYNTAX_HINT: &str = "expected redis://[user:password@]host[:port][/database], unix://[user:password@]/path[?db=], redis-cluster://[user:password@]host:port,host:port, redis-sentinel://[user:password@]host:port,host:port/service[/database] and redis-quorum://[user:password@]host:port,host:port,host:port[/database]; with rediss in place of redis they use TLS";
 
-/// URL options from redis-py, go-redis, Lettuce, ioredis and Celery that fencelock accepts and
-/// ignores. Never add an option that selects the server, the database or the keys.
+/// URL options from redis-py, valkey-py, go-redis, Lettuce, ioredis and Celery that fencelock
+/// accepts and ignores. Never add an option that selects the server, the database or the keys.
 const IGNORED_OPTIONS: &[&str] = &[
     "allowusernameinuri",
+    "cache_allow_list",
+    "cache_deny_list",
+    "cache_enabled",
+    "cache_max_size",
+    "cache_policy",
+    "cache_ttl",
     "client_name",
     "clientname",
+    "cluster_error_retry_attempts",
     "conn_max_idle_time",
     "conn_max_lifetime",
+    "connection_error_retry_attempts",
     "connecttimeout",
     "decode_responses",
     "dial_timeout",
+    "dynamic_startup_nodes",
     "encoding",
     "encoding_errors",
     "family",
     "health_check_interval",
     "idle_check_frequency",
     "idle_timeout",
+    "legacy_responses",
     "lib_name",
     "lib_version",
     "libraryname",
     "libraryversion",
+    "load_balancing_strategy",
     "max_active_conns",
     "max_conn_age",
     "max_connections",
@@ -44,19 +55,33 @@ const IGNORED_OPTIONS: &[&str] = &[
     "pool_fifo",
     "pool_size",
     "pool_timeout",
+    "read_from_replicas",
     "read_timeout",
+    "reinitialize_steps",
+    "require_full_coverage",
     "retry_on_error",
     "retry_on_timeout",
+    "single_connection_client",
     "socket_connect_timeout",
     "socket_keepalive",
+    "socket_keepalive_options",
     "socket_read_size",
     "socket_timeout",
+    "socket_type",
+    "ssl_exclude_verify_flags",
     "timeout",
+    "topology_refresh_min_interval",
     "write_timeout",
 ];
-/// URL options that are accepted only with these values, which match what fencelock does anyway.
-const IGNORED_OPTION_VALUE_PAIRS: &[(&str, &str)] =
-    &[("skip_verify", "false"), ("ssl_check_hostname", "true"), ("verifypeer", "full")];
+
+/// The values of `ssl_include_verify_flags` that ask for no check of revoked certificates.
+const IGNORED_VERIFY_FLAGS: &[&str] = &[
+    "verify_allow_proxy_certs",
+    "verify_default",
+    "verify_x509_partial_chain",
+    "verify_x509_strict",
+    "verify_x509_trusted_first",
+];
 
 /// The values of `ssl_cert_reqs` with which redis-py checks the certificate.
 const STRICT_CERT_REQS: &[&str] = &["required", "cert_required", "optional", "cert_optional"];
@@ -95,11 +120,13 @@ impl Deployment {
             ));
         }
         let skips_certificate_check = target.skips_certificate_check();
-        if !tls && target.options().any(|(name, _)| is_tls_option(&name.to_ascii_lowercase())) {
-            return Err(Error::invalid(
-                "skip_verify, verifyPeer or an ssl_… option is given, but the URL doesn't enable \
-                 TLS; use the rediss scheme, or remove the option",
-            ));
+        let for_tls = target.options().find(|(name, _)| is_tls_option(&name.to_ascii_lowercase()));
+        if let Some((name, _)) = for_tls.filter(|_| !tls) {
+            return Err(Error::invalid(format!(
+                "the Redis URL has {}, but doesn't enable TLS; use the rediss scheme, or remove \
+                 that parameter",
+                target.describe_parameter(&name)
+            )));
         }
         let rest = target.without_scheme();
         let (kind, addresses, info) = match scheme {
@@ -171,6 +198,24 @@ fn is_tls_option(name: &str) -> bool {
     name.starts_with("ssl_") || matches!(name, "skip_verify" | "verifypeer")
 }
 
+/// Returns true if this value of a TLS option asks for nothing beyond what fencelock does anyway.
+/// Both are in lower case.
+fn is_fulfilled(name: &str, value: &str) -> bool {
+    // redis-py takes any other text for true.
+    let is_false = matches!(value, "0" | "f" | "false" | "n" | "no");
+    match name {
+        "skip_verify" | "ssl_validate_ocsp" | "ssl_validate_ocsp_stapled" => is_false,
+        "ssl_check_hostname" => !is_false,
+        "verifypeer" => value == "full",
+        // These are Python's numbers for the lowest supported version, and for SSL 3 to TLS 1.2.
+        "ssl_min_version" => matches!(value.parse::<i32>(), Ok(-2 | 768..=771)),
+        "ssl_include_verify_flags" => value
+            .split([',', '[', ']', ' '])
+            .all(|flag| flag.is_empty() || IGNORED_VERIFY_FLAGS.contains(&flag)),
+        _ => false,
+    }
+}
+
 fn invalid_url_error(reason: &str) -> Error {
     Error::invalid(format!("the Redis URL is not valid: {reason}; {URL_SYNTAX_HINT}"))
 }
@@ -201,22 +246,19 @@ fn apply_query_options(
             "ssl_cert_reqs" | "ssl_check_hostname" if target.skips_certificate_check() => {}
             "ssl_cert_reqs" if STRICT_CERT_REQS.contains(&&*value.to_ascii_lowercase()) => {}
             lower if IGNORED_OPTIONS.contains(&lower) => ignored.push(name),
-            lower if IGNORED_OPTION_VALUE_PAIRS.contains(&(lower, &value.to_ascii_lowercase())) => {
-                ignored.push(name);
-            }
+            lower if is_fulfilled(lower, &value.to_ascii_lowercase()) => ignored.push(name),
             "ssl_cert_reqs" | "ssl_check_hostname" | "skip_verify" | "verifypeer" => {
                 return Err(invalid_url_error(&format!(
                     "this value of {name} is not supported; use either ssl_cert_reqs=required, which checks the certificate and its host name, or ssl_cert_reqs=none, which checks neither"
                 )));
             }
-            // Keep the option's name out of the error. If the option `password` contains an
-            // unescaped `&`, the name is part of that password.
             _ => {
-                return Err(invalid_url_error(
-                    "it has a query parameter that isn't db, username, password or protocol, and \
-                     can't be ignored; fencelock's options begin with fl., as in \
-                     fl.password_file",
-                ));
+                return Err(Error::invalid(format!(
+                    "the Redis URL has {}, which fencelock can neither apply nor ignore; remove \
+                     it, or use one of fencelock's options, which begin with fl., as in fl.prefix \
+                     and fl.tls_ca",
+                    target.describe_parameter(&name)
+                )));
             }
         }
     }
