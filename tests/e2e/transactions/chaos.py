@@ -14,6 +14,7 @@ from collections import Counter, defaultdict
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 from dataclasses import dataclass
+from pathlib import Path
 from typing import IO
 from urllib.parse import urlsplit
 
@@ -84,8 +85,14 @@ HOT_ROWS = [
 ]
 # The rows and the default minutes of each table.
 TABLES = {"sales": (ROWS, 10.0), "hot-sales": (HOT_ROWS, 3.5)}
+PRINTED_LOG_LINES = 30
 DATABASES = ["postgresql", "mariadb"]
 Sales = dict[Row, list[Round]]
+
+
+def print_end_of(log: IO[str]) -> None:
+    lines = Path(log.name).read_text(errors="replace").splitlines()[-PRINTED_LOG_LINES:]
+    print(f"The buyers' last errors, from {log.name}:", *lines, sep="\n  ", flush=True)
 
 
 def play(kind: str, rows: list[Row], end: float, log: IO[str]) -> tuple[str, Sales]:
@@ -105,6 +112,8 @@ def play(kind: str, rows: list[Row], end: float, log: IO[str]) -> tuple[str, Sal
                 sales[row].append(outcome)
                 if complaint := outcome.complaint(row.is_safe):
                     print(f"BROKEN: {kind}, {language}, {way}: {complaint}", flush=True)
+                    print(f"The errors of that round: {dict(outcome.errors)}", flush=True)
+                    print_end_of(log)
             print(f"{kind}: {sum(map(len, sales.values()))} rounds", flush=True)
         return version(shop), sales
 
@@ -135,7 +144,11 @@ def main(name: str, minutes: str = "") -> None:
     folder.mkdir(parents=True, exist_ok=True)
     end = time.monotonic() + 60 * float(minutes or default_minutes)
     with (folder / f"{name}.log").open("w") as log, ThreadPoolExecutor() as threads:
-        shops = dict(threads.map(lambda kind: play(kind, rows, end, log), DATABASES))
+        try:
+            shops = dict(threads.map(lambda kind: play(kind, rows, end, log), DATABASES))
+        except Exception:
+            print_end_of(log)
+            raise
     reports = [details(database, sales) for database, sales in shops.items()]
     print(*reports, sep="\n\n")
     total = {row: [one for sales in shops.values() for one in sales[row]] for row in rows}

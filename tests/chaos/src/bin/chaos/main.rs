@@ -1,16 +1,18 @@
 //! Injects faults at random moments into real servers and processes. Each scenario prints its
-//! figures, and every violation of a guarantee.
+//! figures. If it fails, it also prints its violations of guarantees, and the errors of its calls.
 
 mod deployment;
+mod errors;
 mod outcome;
 mod roles;
 mod scenarios;
 mod workers;
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::time::Instant;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use clap::Parser;
 
 use crate::scenarios::Scenario;
@@ -33,7 +35,10 @@ const TABLE_VARIABLE: &str = "FENCELOCK_CHAOS_TABLE";
 fn main() -> Result<()> {
     match Command::parse() {
         Command::All { table } => run_all(table),
-        Command::Scenario(scenario) => run_one(scenario),
+        // The test kit panics if a server doesn't do what a scenario waits for.
+        Command::Scenario(scenario) => catch_unwind(AssertUnwindSafe(|| run_one(scenario)))
+            .unwrap_or_else(|_| Err(anyhow!("the scenario has panicked")))
+            .inspect_err(|_| errors::print()),
         Command::Agent(role) => {
             roles::run(role).with_context(|| format!("agent {}", std::process::id()))
         }

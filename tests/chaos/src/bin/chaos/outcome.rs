@@ -4,6 +4,8 @@ use std::fs::OpenOptions;
 use std::io::{self, Write};
 use std::path::Path;
 
+use fencelock::Lease;
+
 const TABLE_HEADER: &str = "\
     | Fault | Times | Locks granted | Overlaps | Longest time without a holder |\n\
     |---|--:|--:|--:|--:|\n";
@@ -37,6 +39,13 @@ impl Outcome {
     pub(crate) fn check(&mut self, condition: bool, violation: impl FnOnce() -> String) {
         if !condition {
             self.violations.push(violation());
+        }
+    }
+
+    /// Records a violation, with the cause of the loss, unless this holder still has its lease.
+    pub(crate) fn check_held(&mut self, holder: &str, lease: &Lease) {
+        if let Err(error) = lease.check() {
+            self.violations.push(format!("{holder} lost its lease: {error}"));
         }
     }
 

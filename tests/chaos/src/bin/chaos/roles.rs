@@ -57,7 +57,7 @@ pub(crate) enum Event {
         gap_ms: f64,
         held: bool,
         lost: bool,
-        release_code: String,
+        release: ReleaseResult,
     },
     AcquireFailed {
         code: String,
@@ -65,8 +65,23 @@ pub(crate) enum Event {
     },
     Released {
         record: LeaseRecord,
-        release_code: String,
+        release: ReleaseResult,
     },
+}
+
+/// The result of a release in a child.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ReleaseResult {
+    /// `OK` or the code of the error.
+    pub(crate) code: String,
+    pub(crate) error: Option<String>,
+}
+
+impl From<fencelock::Result<()>> for ReleaseResult {
+    fn from(result: fencelock::Result<()>) -> Self {
+        let code = result.as_ref().map_or_else(|e| e.kind().code(), |()| "OK").to_owned();
+        ReleaseResult { code, error: result.err().map(|error| error.to_string()) }
+    }
 }
 
 pub(crate) fn run(role: Role) -> Result<()> {
@@ -102,11 +117,6 @@ async fn connect(url: &str, name: &str, ttl: Duration) -> Result<Lock> {
     Ok(Client::connect(url).await?.lock_with(name, LockOptions::new().ttl(ttl))?)
 }
 
-/// Returns `OK` or the code of the error.
-fn result_code(release: &fencelock::Result<()>) -> String {
-    release.as_ref().map_or_else(|e| e.kind().code(), |()| "OK").to_owned()
-}
-
 /// Holds the lock in a plain thread, so that no library code runs between the thaw and the first
 /// check.
 fn holder(handle: &tokio::runtime::Handle, url: &str, name: &str, ttl: Duration) -> Result<()> {
@@ -129,8 +139,8 @@ fn holder(handle: &tokio::runtime::Handle, url: &str, name: &str, ttl: Duration)
                 let gap_ms = ms_between(last, before);
                 if gap_ms > 1000.0 || !held {
                     let lost = lease.is_lost();
-                    let release_code = result_code(&lease.release());
-                    Parent::send(&Event::Thawed { gap_ms, held, lost, release_code })?;
+                    let release = lease.release().into();
+                    Parent::send(&Event::Thawed { gap_ms, held, lost, release })?;
                     break;
                 }
                 last = after;
@@ -149,9 +159,9 @@ async fn waiter(url: &str, name: &str, ttl: Duration, hold_ms: u64) -> Result<()
         let lease = lock.acquire().await?;
         let acquired = now();
         let ended = hold(&lease, acquired, ms(hold_ms)).await;
-        let release_code = result_code(&lease.release().await);
+        let release = lease.release().await.into();
         let record = LeaseRecord::new(&lease, requested, acquired, ended);
-        Parent::send(&Event::Released { record, release_code })?;
+        Parent::send(&Event::Released { record, release })?;
     }
     Ok(())
 }
@@ -163,9 +173,9 @@ async fn acquire_once(lock: &Lock, time: Duration) -> Result<()> {
         Ok(lease) => {
             let acquired = now();
             let ended = hold(&lease, acquired, time).await;
-            let release_code = result_code(&lease.release().await);
+            let release = lease.release().await.into();
             let record = LeaseRecord::new(&lease, requested, acquired, ended);
-            Parent::send(&Event::Released { record, release_code })
+            Parent::send(&Event::Released { record, release })
         }
         Err(error) => {
             let code = error.kind().code().to_owned();
@@ -254,6 +264,9 @@ async fn incrementer(
         } else {
             log("lost", token, 0)?;
         }
-        let _ = lease.release().await;
+        // The parent reads no messages of this process, so it can't print the error later.
+        if let Err(error) = lease.release().await {
+            eprintln!("  agent {}: release: {error}", std::process::id());
+        }
     }
 }

@@ -12,6 +12,7 @@ use fencelock_chaos::samples::Samples;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+use crate::errors;
 use crate::outcome::Outcome;
 use crate::roles::Event;
 
@@ -112,12 +113,19 @@ async fn collect_events(
     loop {
         let event = tokio::select! {
             _ = stop.changed() => return Ok(()),
-            event = agent.receive::<Event>(HANG_TIMEOUT * 2) => event?,
+            event = agent.receive::<Event>(HANG_TIMEOUT * 2) => event,
         };
+        let event = event.inspect_err(|error| errors::record("a worker", error))?;
         let mut events = events.lock().unwrap_or_else(PoisonError::into_inner);
         match event {
-            Event::Released { record, release_code } => events.leases.push((record, release_code)),
+            Event::Released { record, release } => {
+                if let Some(error) = release.error {
+                    errors::record("release", error);
+                }
+                events.leases.push((record, release.code));
+            }
             Event::AcquireFailed { code, error } => {
+                errors::record("acquire", &error);
                 let entry = events.failures.entry(code).or_default();
                 *entry = (entry.0 + 1, error);
             }

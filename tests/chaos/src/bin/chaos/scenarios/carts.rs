@@ -19,6 +19,7 @@ use tokio::time::{sleep, timeout};
 
 use super::inject_faults;
 use crate::deployment::Backend;
+use crate::errors;
 use crate::outcome::Outcome;
 
 #[derive(clap::Args)]
@@ -130,7 +131,7 @@ async fn shop(
             Ok(Err(error)) => Err(error),
             Err(_) => Ok(()),
         };
-        match result {
+        match result.inspect_err(|error| errors::record("a cart", error)) {
             Err(error) if !matches!(error.kind(), ErrorKind::Timeout | ErrorKind::Unavailable) => {
                 return Err(error.into());
             }

@@ -57,7 +57,7 @@ pub(crate) async fn run(Options { backend, waiters, seconds }: Options) -> Resul
     outcome.report("writes, limit", format!("{writes}, {max_writes:.1}"));
     outcome.check(writes as f64 <= max_writes, || "too many writes".into());
     outcome.check(writes > 0, || "no heartbeats at all".into());
-    outcome.check(lease.is_held(), || "the holder lost its lease".into());
+    outcome.check_held("the holder", &lease);
     Ok(outcome)
 }
 

@@ -19,6 +19,7 @@ use fencelock_shared::unless_taken;
 use fencelock_testkit::proxy::Proxy;
 use fencelock_testkit::redis::{RedisServer, wait_for_replicas};
 
+use crate::errors;
 use crate::outcome::Outcome;
 
 #[derive(clap::Args)]
@@ -276,8 +277,8 @@ impl Series {
                 tally.violations.push(format!("a lost lease got {error:?} instead of LOST"));
             }
         }
-        if !next.is_held() {
-            tally.violations.push("the next lease was disturbed".to_owned());
+        if let Err(error) = next.check() {
+            tally.violations.push(format!("the next lease was disturbed: {error}"));
         }
         retry_while_unavailable(|| next.release()).await
     }
@@ -306,6 +307,7 @@ impl Series {
                 Ok(lease)
             }
             Err(error) if error.kind() == ErrorKind::Unavailable => {
+                errors::record("try_acquire", error);
                 tally.rejected += 1;
                 Ok(None)
             }
@@ -321,7 +323,7 @@ where
 {
     let start = Instant::now();
     loop {
-        match request().await {
+        match request().await.inspect_err(|error| errors::record("a request", error)) {
             Ok(reply) => return Ok(reply),
             Err(error) if error.kind() != ErrorKind::Unavailable => return Err(error.into()),
             Err(error) if start.elapsed() > HANG_TIMEOUT => return Err(error.into()),
@@ -334,7 +336,7 @@ where
 async fn renew_error(lease: &Lease) -> Result<Option<ErrorKind>> {
     let start = Instant::now();
     while start.elapsed() < HANG_TIMEOUT {
-        match lease.renew().await {
+        match lease.renew().await.inspect_err(|error| errors::record("renew", error)) {
             Ok(()) => return Ok(None),
             Err(error) if error.kind() != ErrorKind::Unavailable => return Ok(Some(error.kind())),
             Err(_) => tokio::time::sleep(ms(5)).await,

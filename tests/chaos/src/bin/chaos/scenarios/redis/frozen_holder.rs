@@ -65,17 +65,16 @@ async fn run_series(url: String, name: String, times: u32) -> Result<(Outcome, V
         tokio::time::sleep(FREEZE_DURATION.saturating_sub(ms(ms_between(frozen_at, now()) as u64)))
             .await;
         agent.thaw()?;
-        let Event::Thawed { gap_ms, held, lost, release_code } = agent.receive(ms(10_000)).await?
-        else {
+        let Event::Thawed { gap_ms, held, lost, release } = agent.receive(ms(10_000)).await? else {
             bail!("the holder did not check its lease")
         };
         outcome.check(!held && lost, || {
             format!("first check after {gap_ms} ms: held={held} lost={lost}")
         });
-        outcome.check(release_code == "LOST", || {
-            format!("the old holder's release returned {release_code}")
+        outcome.check(release.code == "LOST", || {
+            format!("the old holder's release returned {release:?}")
         });
-        outcome.check(lease.is_held(), || "the new holder lost the lock".into());
+        outcome.check_held("the new holder", &lease);
         outcome.check(lease.token().get() > token, || "the token did not increase".into());
         let released = lease.release().await;
         outcome.check(released.is_ok(), || format!("the new holder's release: {released:?}"));

@@ -123,7 +123,7 @@ async fn freeze_once(
     // The next waiter holds the lock for a while, so that an overlap would show.
     let release_after = async move |(lease, acquired): (Lease, u64), hold_ms| {
         tokio::time::sleep(ms(hold_ms)).await;
-        let held = lease.is_held();
+        let held = lease.check();
         let ended = now();
         lease.release().await?;
         anyhow::Ok((LeaseRecord::new(&lease, requested, acquired, ended), held))
@@ -142,8 +142,7 @@ async fn freeze_once(
             holding.await??
         }
     };
-    let Event::Released { record: agent_record, release_code } = agent.receive(ms(20_000)).await?
-    else {
+    let Event::Released { record: agent_record, release } = agent.receive(ms(20_000)).await? else {
         bail!("the waiter reported no lease")
     };
     if agent_record.token > next_record.token {
@@ -152,9 +151,9 @@ async fn freeze_once(
         tally.claimed += 1
     }
     let outcome = &mut tally.outcome;
-    outcome.check(held, || "the next waiter lost its lease".into());
-    outcome.check(release_code == "OK" || agent_record.ended == agent_record.acquired, || {
-        format!("the thawed waiter's release returned {release_code}")
+    outcome.check(held.is_ok(), || format!("the next waiter lost its lease: {held:?}"));
+    outcome.check(release.code == "OK" || agent_record.ended == agent_record.acquired, || {
+        format!("the thawed waiter's release returned {release:?}")
     });
     let delay_ms = ms_between(released, next_record.acquired);
     if agent_record.token > next_record.token {

@@ -10,6 +10,7 @@ use fencelock_testkit::proxy::Proxy;
 use fencelock_testkit::redis::{RedisServer, calls};
 use futures_util::{StreamExt, TryStreamExt, stream};
 
+use crate::errors;
 use crate::outcome::Outcome;
 
 #[derive(clap::Args)]
@@ -66,9 +67,10 @@ pub(crate) async fn run(options: Options) -> Result<Outcome> {
     let start = Instant::now();
     let count = leases.len();
     let failed = stream::iter(leases)
-        .map(async |lease| lease.release().await.is_err())
+        .map(async |lease| lease.release().await.err())
         .buffer_unordered(500)
-        .filter(|failed| std::future::ready(*failed))
+        .filter_map(std::future::ready)
+        .inspect(|error| errors::record("release", error))
         .count()
         .await;
     let mut outcome = Outcome::default();

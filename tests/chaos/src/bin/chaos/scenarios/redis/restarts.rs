@@ -16,6 +16,7 @@ use futures_util::future::{join_all, try_join_all};
 use tokio::task::{block_in_place, spawn_blocking};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
+use crate::errors;
 use crate::outcome::Outcome;
 
 #[derive(clap::Args)]
@@ -199,7 +200,7 @@ impl Contest {
             }
             is_working.store(false, Ordering::Relaxed);
             let stopped = Instant::now();
-            match lease.release().await {
+            match lease.release().await.inspect_err(|error| errors::record("release", error)) {
                 Err(error) if error.kind() != ErrorKind::Lost => Err(error),
                 Err(error) if event == Event::PlannedFailover => {
                     eprintln!("a planned failover has cost a lease: {error}");
@@ -217,7 +218,10 @@ impl Contest {
                 } {
                     Ok(lease) => break lease,
                     Err(error) if !self.tries || start.elapsed() > WORK * 10 => return Err(error),
-                    Err(_) => sleep(ms(20)).await,
+                    Err(error) => {
+                        errors::record("try_acquire", error);
+                        sleep(ms(20)).await;
+                    }
                 }
             };
             let entry = (Instant::now(), is_working.load(Ordering::Relaxed));

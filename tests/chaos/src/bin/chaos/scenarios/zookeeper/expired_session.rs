@@ -100,9 +100,10 @@ async fn run_series(url: String, port: u16, name: String, times: u32) -> Result<
             }
             result = &mut waiter => {
                 tally.failed += 1;
-                let code = result?.err().map(|error| error.kind().code());
+                let error = result?.err();
+                let code = error.as_ref().map(|error| error.kind().code());
                 tally.outcome.check(code == Some("UNAVAILABLE"), || {
-                    format!("the waiter got {code:?} while another client held the lock")
+                    format!("the waiter got {error:?} while another client held the lock")
                 });
                 lease.release().await?;
                 continue;
@@ -111,7 +112,7 @@ async fn run_series(url: String, port: u16, name: String, times: u32) -> Result<
         tally
             .outcome
             .check(!waiter.is_finished(), || "granted while another client held the lock".into());
-        tally.outcome.check(lease.is_held(), || "the direct client lost its lease".into());
+        tally.outcome.check_held("the direct client", &lease);
         lease.release().await?;
         let lease = timeout(HANG_TIMEOUT, waiter)
             .await

@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 use fencelock::{ErrorKind, Lease, Lock};
 use fencelock_chaos::clock::ms;
 
+use crate::errors;
+
 /// Detects overlaps and misordered tokens among the leases of one name.
 pub(crate) struct LeaseChecker {
     pub(crate) name: String,
@@ -85,6 +87,7 @@ pub(crate) async fn contend(
         let lease = match lock.acquire_timeout(timeout).await {
             Ok(lease) => Arc::new(lease),
             Err(error) => {
+                errors::record("acquire", &error);
                 if !matches!(error.kind(), ErrorKind::Timeout | ErrorKind::Unavailable) {
                     checker.active().violations.push(format!("acquire: {error}"));
                 }
@@ -116,7 +119,7 @@ async fn release(lease: &Lease) -> ReleaseResult {
 }
 
 async fn release_code_of(lease: &Lease) -> String {
-    match lease.release().await {
+    match lease.release().await.inspect_err(|error| errors::record("release", error)) {
         Ok(()) => "OK".into(),
         Err(error) if error.to_string().contains("outcome unknown") => "UNKNOWN".into(),
         Err(error) => error.kind().code().into(),
