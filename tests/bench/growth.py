@@ -4,6 +4,8 @@ usage: growth.py [BACKEND...] [JOB...]
 
 Linear growth gives a ratio of 10, and quadratic growth 100. The command fails above 30. It counts
 processor time instead of real time, so other work on the machine matters little.
+
+`holding.py` describes four more jobs, which measure the cost of holding leases.
 """
 
 import json
@@ -12,6 +14,7 @@ import sys
 import tempfile
 from urllib.parse import urlsplit
 
+import holding
 from rig import HERE, TARGET, Rig, family
 
 FACTOR = 10
@@ -79,23 +82,36 @@ def compare(backend: str, url: str, job: str, servers: list[int]) -> bool:
     return max(ratios) <= limit
 
 
-def main(words: list[str]) -> None:
-    if set(words) - {*SERVERS, *SIZES}:
-        sys.exit(f"expected backends ({', '.join(SERVERS)}) or jobs ({', '.join(SIZES)})")
+def compare_all(backends: list[str], jobs: list[str]) -> list[str]:
+    """Prints the table of processor times and memory, and returns its faults."""
+    if not jobs:
+        return []
     print("Each cell has the ratio, and the cost at ten times the usual size.\n")
     print("| Backend | Job | Usual size | Client's time | Servers' time | Memory | Growth |")
     print("|---|---|--:|--:|--:|--:|---|", flush=True)
     failed = []
-    for backend in [word for word in words if word in SERVERS] or SERVERS:
+    for backend in backends:
         with Rig() as rig:
             url, servers = start(rig, backend)
-            for job in [word for word in words if word in SIZES] or SIZES:
+            for job in jobs:
                 if (backend, job) == ("quorum", "readers"):
                     continue  # a quorum has none
                 if not compare(backend, url, job, servers):
-                    failed.append(f"{job} on {backend}")
+                    failed.append(f"{job} on {backend}: it fails, or grows faster than its size")
+    print()
+    return failed
+
+
+def main(words: list[str]) -> None:
+    all_jobs = [*SIZES, *holding.JOBS]
+    if set(words) - {*SERVERS, *all_jobs}:
+        sys.exit(f"expected backends ({', '.join(SERVERS)}) or jobs ({', '.join(all_jobs)})")
+    backends = [word for word in words if word in SERVERS] or list(SERVERS)
+    jobs = [word for word in words if word in all_jobs] or all_jobs
+    failed = compare_all(backends, [job for job in jobs if job in SIZES])
+    failed += holding.run(backends, jobs)
     if failed:
-        sys.exit(f"these jobs fail, or grow faster than their size: {', '.join(failed)}")
+        sys.exit("\n".join(["these jobs have failed:", *failed]))
 
 
 if __name__ == "__main__":
