@@ -40,6 +40,8 @@ CLEANUP_SECONDS = 30
 # On ZooKeeper, an idle client still sends heartbeats, and the root of all locks stays.
 IDLE = {"zookeeper": Counts(commands=3, messages=0, nodes=1)}
 PURGED_NAMES = 1000
+# On a busy machine, MongoDB needs minutes to admit 1,000 readers.
+REPLY_TIMEOUT = 600
 
 TRACKED_LEASES = round(10_000 * SCALE)
 # A short ttl gives enough renewals to measure.
@@ -65,7 +67,9 @@ JOBS = [*COUNTED_JOBS, "tracking"]
 
 
 def start_holder(rig: Rig, url: str) -> Process:
-    return rig.start(sys.executable, HERE / "holding_job.py", url)
+    holder = rig.start(sys.executable, HERE / "holding_job.py", url)
+    holder.reply_timeout = REPLY_TIMEOUT
+    return holder
 
 
 def purge(url: str) -> None:

@@ -28,12 +28,15 @@ BUILT = TARGET / "bench" / os.environ.get("PROFILE", "release")
 class Process(subprocess.Popen[bytes]):
     """A child that replies to each line of JSON with another one."""
 
+    reply_timeout = HANG
+
     def send(self, *request: object) -> None:
         assert self.stdin
         os.write(self.stdin.fileno(), f"{json.dumps(request)}\n".encode())
 
     def receive(self) -> Any:
-        assert self.stdout and select.select([self.stdout], [], [], HANG)[0], f"{self} hangs"
+        assert self.stdout
+        assert select.select([self.stdout], [], [], self.reply_timeout)[0], f"{self} hangs"
         line = self.stdout.readline()
         assert line, f"{self} has failed"
         return json.loads(line)
