@@ -134,6 +134,8 @@ def test_g10_tls_to_the_sentinels_or_the_primary_is_never_dropped(library: Any) 
         ("credential_provider", redis.CredentialProvider(), "password_file"),
         ("ssl_ciphers", "HIGH", "URL"),
         ("ssl_min_version", ssl.TLSVersion.TLSv1_3, "URL"),
+        ("ssl_min_version", ssl.TLSVersion.MAXIMUM_SUPPORTED, "URL"),
+        ("ssl_include_verify_flags", [ssl.VERIFY_X509_STRICT, ssl.VERIFY_CRL_CHECK_LEAF], "URL"),
         ("ssl_of_a_later_version", True, "URL"),
         ("redis_connect_func", print, "URL"),
         ("encoding", "gbk", "URL"),
@@ -148,6 +150,28 @@ def test_g10_a_rejected_setting_names_its_fix(
     assert "hunter2" not in str(error.value)
     if fix != "URL":
         assert translate(server, {fix: "file"})[1][fix] == "file"
+
+
+@pytest.mark.parametrize(
+    ("setting", "value"),
+    [
+        ("ssl_exclude_verify_flags", [ssl.VERIFY_X509_STRICT]),
+        ("ssl_include_verify_flags", [ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN]),
+        ("ssl_min_version", ssl.TLSVersion.MINIMUM_SUPPORTED),
+        ("ssl_min_version", ssl.TLSVersion.TLSv1_2),
+    ],
+)
+def test_g10_a_tls_setting_that_asks_for_no_more_checks_keeps_the_check(
+    library: Any, setting: str, value: object
+) -> None:
+    server = library.from_url("rediss://host", **{setting: value})
+    assert translate(server, {}) == ("rediss://host:6379/?db=0", {})
+
+
+def test_g1_a_forced_address_of_the_primary_is_never_dropped() -> None:
+    sentinel: Any = redis.Sentinel([("sentinel", 1)], force_master_ip="10.0.0.1")
+    with pytest.raises(InvalidArgument, match="force_master_ip"):
+        translate(sentinel.master_for("main"), {})
 
 
 def test_an_empty_option_keeps_the_clients_login(library: Any) -> None:

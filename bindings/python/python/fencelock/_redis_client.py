@@ -13,6 +13,13 @@ _USE_URL = "Pass a URL instead, with options such as `password=` and `tls_ca=`"
 # The settings that fencelock can't copy, each with the option that replaces it.
 _REPLACED_BY = {"ssl_ca_data": "tls_ca", "ssl_ca_path": "tls_ca", "ssl_password": "tls_key"}
 _CALLBACKS = {"address_remap", "redis_connect_func", "valkey_connect_func"}
+# The values of `ssl_include_verify_flags` that ask for no check of revoked certificates.
+_IGNORED_VERIFY_FLAGS = (
+    ssl.VERIFY_ALLOW_PROXY_CERTS
+    | ssl.VERIFY_X509_PARTIAL_CHAIN
+    | ssl.VERIFY_X509_STRICT
+    | ssl.VERIFY_X509_TRUSTED_FIRST
+)
 
 
 def translate(client: Any, options: dict[str, Any]) -> tuple[str, dict[str, Any]]:
@@ -32,6 +39,9 @@ def translate(client: Any, options: dict[str, Any]) -> tuple[str, dict[str, Any]
         nodes = getattr(client, "startup_nodes", ()) or client.nodes_manager.startup_nodes.values()
         url = f"{scheme}-cluster://{_hosts([{'host': n.host, 'port': n.port} for n in nodes])}/"
     elif pool is not None and hasattr(pool, "sentinel_manager"):
+        # redis-py has no public attribute for this argument.
+        if getattr(pool.sentinel_manager, "_force_master_ip", None):
+            _reject("force_master_ip", "Let the sentinels announce that address, and pass a URL")
         sentinels = [_settings(each) for each in pool.sentinel_manager.sentinels]
         for sentinel in sentinels:
             if _tls(sentinel, given) != tls:
@@ -83,9 +93,13 @@ def _tls(settings: dict[str, Any], given: dict[str, Any]) -> tuple[str, str, dic
     """Returns the scheme, the end of the URL's query, and the options for the TLS files."""
     if not settings.get("ssl"):
         return "redis", "", {}
-    honoured = {*_TLS_FILES, "ssl_cert_reqs", "ssl_check_hostname"}
-    if (settings.get("ssl_min_version") or 0) <= ssl.TLSVersion.TLSv1_2:
+    honoured = {*_TLS_FILES, "ssl_cert_reqs", "ssl_check_hostname", "ssl_exclude_verify_flags"}
+    too_new = ssl.TLSVersion.TLSv1_3, ssl.TLSVersion.MAXIMUM_SUPPORTED
+    if settings.get("ssl_min_version") not in too_new:
         honoured.add("ssl_min_version")
+    flags = settings.get("ssl_include_verify_flags") or ()
+    if all(flag | _IGNORED_VERIFY_FLAGS == _IGNORED_VERIFY_FLAGS for flag in flags):
+        honoured.add("ssl_include_verify_flags")
     for name, value in settings.items():
         option = _REPLACED_BY.get(name)
         if name.startswith("ssl_") and value and name not in honoured and option not in given:
