@@ -5,6 +5,7 @@ import dev.fencelock.spring.autoconfigure.FencelockProperties;
 import java.util.List;
 import java.util.Objects;
 import java.util.stream.Collectors;
+import java.util.stream.Stream;
 import java.util.stream.StreamSupport;
 import org.springframework.boot.context.properties.bind.Binder;
 import org.springframework.boot.context.properties.source.ConfigurationPropertyName;
@@ -12,6 +13,7 @@ import org.springframework.boot.context.properties.source.ConfigurationPropertyS
 import org.springframework.boot.context.properties.source.ConfigurationPropertySources;
 import org.springframework.boot.context.properties.source.InvalidConfigurationPropertyValueException;
 import org.springframework.boot.context.properties.source.IterableConfigurationPropertySource;
+import org.springframework.boot.env.ConfigTreePropertySource;
 import org.springframework.core.env.Environment;
 import org.springframework.core.env.PropertySource;
 import org.springframework.core.env.SystemEnvironmentPropertySource;
@@ -20,7 +22,7 @@ import org.springframework.core.env.SystemEnvironmentPropertySource;
 final class PropertyCheck {
     private static final ConfigurationPropertyName ROOT = ConfigurationPropertyName.of("fencelock");
 
-    private static final List<String> KNOWN = List.of(
+    static final List<String> KNOWN = List.of(
             "url",
             "username",
             "password",
@@ -38,6 +40,12 @@ final class PropertyCheck {
     private static final List<String> UNCHECKED_SOURCES =
             List.of("systemEnvironment", "systemProperties", "spring.application.json", "defaultProperties");
 
+    /** The places where fencelock's properties end up if they are indented too far. */
+    private static final List<ConfigurationPropertyName> WRONG_ROOTS = Stream.of(
+                    "spring", "spring.data", "spring.data.redis", "spring.data.mongodb", "spring.mongodb")
+            .map(parent -> ConfigurationPropertyName.of(parent + ".fencelock"))
+            .toList();
+
     private PropertyCheck() {}
 
     static void run(Environment environment) {
@@ -54,27 +62,40 @@ final class PropertyCheck {
     private static void checkNames(Environment environment) {
         String unknown = StreamSupport.stream(
                         ConfigurationPropertySources.get(environment).spliterator(), false)
-                .filter(PropertyCheck::isChecked)
+                .filter(IterableConfigurationPropertySource.class::isInstance)
                 .flatMap(source -> ((IterableConfigurationPropertySource) source)
-                        .stream().filter(PropertyCheck::isUnknown).map(source::getConfigurationProperty))
+                        .stream().filter(name -> isWrong(name, source)).map(source::getConfigurationProperty))
                 .filter(Objects::nonNull)
                 .map(property -> "unknown property " + property.getName() + " (" + property.getOrigin() + ")")
                 .collect(Collectors.joining("; "));
         if (!unknown.isEmpty()) {
             throw new InvalidArgumentException(unknown + ". fencelock has the properties " + String.join(", ", KNOWN)
+                    + ", below fencelock at the top level and not below spring"
                     + ". Other options belong in the URL, in @Locked or in LockOptions, and fencelock.tmpdir needs -D");
         }
     }
 
+    private static boolean isWrong(ConfigurationPropertyName name, ConfigurationPropertySource source) {
+        boolean isChecked = isChecked(source) && !isCertificate(name, source);
+        return ROOT.isAncestorOf(name)
+                ? isChecked && !isKnown(ROOT, name)
+                : WRONG_ROOTS.stream().anyMatch(root -> root.isAncestorOf(name) && (isChecked || isKnown(root, name)));
+    }
+
+    /** Returns true for a file such as fencelock/ca.pem in a mounted secret. */
+    private static boolean isCertificate(ConfigurationPropertyName name, ConfigurationPropertySource source) {
+        return source.getUnderlyingSource() instanceof ConfigTreePropertySource
+                && name.getLastElement(ConfigurationPropertyName.Form.UNIFORM).matches("pem|crt|cer|key|p12|jks");
+    }
+
     private static boolean isChecked(ConfigurationPropertySource source) {
-        return source instanceof IterableConfigurationPropertySource
-                && source.getUnderlyingSource() instanceof PropertySource<?> underlying
+        return source.getUnderlyingSource() instanceof PropertySource<?> underlying
                 && !(underlying instanceof SystemEnvironmentPropertySource)
                 && !UNCHECKED_SOURCES.contains(underlying.getName());
     }
 
     /** Ignores case, dashes and underscores, as Spring does. */
-    private static boolean isUnknown(ConfigurationPropertyName name) {
-        return ROOT.isAncestorOf(name) && KNOWN.stream().map(ROOT::append).noneMatch(name::equals);
+    private static boolean isKnown(ConfigurationPropertyName root, ConfigurationPropertyName name) {
+        return KNOWN.stream().map(root::append).anyMatch(name::equals);
     }
 }

@@ -18,6 +18,8 @@ final class StarterGuard implements ApplicationContextInitializer<ConfigurableAp
             throw new IllegalStateException("fencelock's starter needs Spring Boot 3.5 or later, and this is " + version
                     + ". Upgrade Spring Boot, or use the library dev.fencelock:fencelock without the starter");
         }
+        // Conditions read properties before any bean exists.
+        VariableSources.add(context.getEnvironment());
         context.addBeanFactoryPostProcessor(StarterGuard::checkNewBeans);
     }
 

@@ -29,6 +29,8 @@ import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.boot.test.system.CapturedOutput;
 import org.springframework.boot.test.system.OutputCaptureExtension;
+import org.springframework.context.annotation.Configuration;
+import org.springframework.context.annotation.PropertySource;
 import org.springframework.core.env.MapPropertySource;
 import org.springframework.core.env.StandardEnvironment;
 import org.springframework.core.env.SystemEnvironmentPropertySource;
@@ -285,6 +287,115 @@ class PropertiesTest {
             assertThat(app.bean(FencelockProperties.class).getPrefix()).isEmpty();
             assertThat(environment.getProperty("fencelock.name")).isEqualTo("job");
         }
+    }
+
+    /** Prepares an application whose application.properties has this text, and imports .env and the secrets. */
+    private App withImports(String text, String... files) throws IOException {
+        Files.createDirectories(folder.resolve("secrets/fencelock"));
+        for (String file : files) {
+            String[] parts = file.split(": ", 2);
+            Files.writeString(folder.resolve(parts[0]), parts[1].replace('|', '\n') + "\n");
+        }
+        String imports = "spring.config.import=optional:file:%s/.env[.properties],configtree:%<s/secrets/|";
+        return withFile("application.properties", imports.formatted(folder) + text)
+                .set("fencelock.url");
+    }
+
+    private static String urlOf(App prepared) {
+        try (App app = prepared.start()) {
+            return app.bean(FencelockProperties.class).getUrl();
+        }
+    }
+
+    @ParameterizedTest
+    @CsvSource({
+        "'', .env: FENCELOCK_URL=memory:a, memory:a",
+        "'', .env: \ufeffFENCELOCK_URL=memory:a, memory:a",
+        "'', .env: export FENCELOCK_URL=memory:a|export PORT=1, memory:a",
+        "'', secrets/FENCELOCK_URL: memory:a, memory:a",
+        "'', secrets/fencelock_url: memory:a, memory:a",
+        "'', secrets/fencelock/url: memory:a, memory:a",
+        "FENCELOCK_URL=memory:a, .env: PORT=1, memory:a",
+        "fencelock.url=memory:b, .env: FENCELOCK_URL=memory:a, memory:a",
+        "FENCELOCK_URL=memory:b, .env: fencelock.url=memory:a, memory:a",
+        "fencelock.url=${FENCELOCK_URL}, .env: FENCELOCK_URL=memory:a, memory:a",
+        "fencelock.url=${FENCELOCK_URL}-b, secrets/FENCELOCK_URL: memory:a, memory:a-b",
+        "fencelock.url=${FENCELOCK_URL:memory:b}, .env: export FENCELOCK_URL=memory:a, memory:a"
+    })
+    void g1TheUrlsVariableCountsInEachFile(String text, String file, String url) throws IOException {
+        assertThat(urlOf(withImports(text, file))).isEqualTo(url);
+    }
+
+    @Configuration(proxyBeanMethods = false)
+    @PropertySource("file:${variables}")
+    static class WithPropertySource {}
+
+    @Test
+    void g1TheUrlsVariableCountsInOtherSourcesWithTheirPrecedence() throws IOException {
+        String[] file = {".env: FENCELOCK_URL=memory:file"};
+        assertThat(urlOf(withImports("", file).set("FENCELOCK_URL=memory:a"))).isEqualTo("memory:a");
+        assertThat(urlOf(withImports("", file).set("fencelock.url=memory:b"))).isEqualTo("memory:b");
+        StandardEnvironment environment = new StandardEnvironment();
+        environment
+                .getPropertySources()
+                .addFirst(new MapPropertySource("systemProperties", Map.of("FENCELOCK_URL", "memory:c")));
+        assertThat(urlOf(withImports("", file).customize(builder -> builder.environment(environment))))
+                .isEqualTo("memory:c");
+        App annotated = new App().set("fencelock.url", "variables=" + folder.resolve(".env"));
+        assertThat(urlOf(annotated.beans(WithPropertySource.class))).isEqualTo("memory:file");
+    }
+
+    @Test
+    void g1TheOtherVariablesCountInASecretThatAlsoHasCertificates() throws IOException {
+        App prepared = withImports(
+                "",
+                ".env: FENCELOCK_USERNAME=shop|FENCELOCK_JDBC_INITIALIZE_SCHEMA=never|FENCELOCK_EVICTSTALE=true",
+                "secrets/FENCELOCK_URL: memory:",
+                "secrets/FENCELOCK_PREFIX: shop:",
+                "secrets/FENCELOCK_PASSWORD: s3cret",
+                "secrets/FENCELOCK_CA: -----BEGIN|-----END",
+                "secrets/ca.pem: -----BEGIN|-----END",
+                "secrets/fencelock.crt: -----BEGIN|-----END",
+                "secrets/fencelock/tls.key: -----BEGIN|-----END");
+        try (App app = prepared.start()) {
+            assertThat(app.bean(FencelockProperties.class))
+                    .extracting("prefix", "username", "password", "evictStale")
+                    .containsExactly("shop:", "shop", "s3cret", true);
+            assertThat(app.context().containsBean("fencelockTableInitializer")).isFalse();
+        }
+    }
+
+    @ParameterizedTest
+    @CsvSource({
+        ".env: FENCELOCK_URL=, is empty",
+        ".env: FENCELOCK_URL=\"memory:\", a quote",
+        ".env: FENCELOCK_URL=memory:|FENCELOCK_TTL=30, Add a unit"
+    })
+    void aWrongVariableInAFileStopsTheStart(String file, String reason) throws IOException {
+        assertThatThrownBy(withImports("", file)::start).hasMessageContaining(reason);
+    }
+
+    @ParameterizedTest
+    @CsvSource({
+        "application.yml, spring:|  fencelock:|    url: s3cret, spring.fencelock.url",
+        "application.yml, spring:|  data:|    fencelock:|      prefix: s3cret, spring.data.fencelock.prefix",
+        "application.properties, spring.data.redis.fencelock.url=s3cret, spring.data.redis.fencelock.url",
+        "application.properties, spring.fencelock.uri=s3cret, spring.fencelock.uri"
+    })
+    void g1APropertyBelowSpringStopsTheStart(String file, String text, String name) throws IOException {
+        assertThatThrownBy(withFile(file, text)::start)
+                .hasMessageContainingAll("unknown property " + name + " (", file, "not below spring")
+                .hasMessageNotContaining("s3cret");
+    }
+
+    @Test
+    void g1AVariableBelowSpringStopsTheStart() {
+        StandardEnvironment environment = new StandardEnvironment();
+        Map<String, Object> variables = Map.of("SPRING_FENCELOCK_URL", "s3cret", "SPRING_FENCELOCK_PORT", "80");
+        environment.getPropertySources().addLast(new SystemEnvironmentPropertySource("systemEnvironment", variables));
+        assertThatThrownBy(new App().customize(builder -> builder.environment(environment))::start)
+                .hasMessageContaining("unknown property spring.fencelock.url (")
+                .hasMessageNotContainingAny("s3cret", "fencelock.port");
     }
 
     private static Set<String> find(String pattern, String text) {
