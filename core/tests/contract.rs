@@ -27,6 +27,8 @@ mod contract {
     mod diagnostics;
     #[cfg(feature = "file")]
     mod file_backend;
+    #[cfg(feature = "file")]
+    mod file_sweep;
     mod followers;
     mod g01_exclusion;
     mod g02_deadline;

@@ -90,9 +90,13 @@ impl DirectoryFiles {
 
     /// Returns the files that contain a lock's state.
     pub(super) fn lock_file_names(&self) -> io::Result<Vec<String>> {
-        let is_hash = |name: &str| name.len() == 32 && name.bytes().all(|b| b.is_ascii_hexdigit());
         Ok(self.file_names()?.into_iter().filter(|name| is_hash(name)).collect())
     }
+}
+
+/// Returns true if a lock's file can have this name.
+pub(super) fn is_hash(name: &str) -> bool {
+    name.len() == 32 && name.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
 /// Returns the first line of a file, or `None` if it has no complete line.

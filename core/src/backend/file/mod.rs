@@ -10,7 +10,7 @@
 //! modules `unix` and `windows` have the details.
 //!
 //! When a process dies, the system closes its clients' inboxes. Other clients detect that and treat
-//! its locks as released.
+//! its locks as released. [`sweep`] removes the files that no update would reach again.
 //!
 //! All processes share one clock, which counts from the boot, so a deadline means the same instant
 //! to each of them. A reboot resets that clock; see [`stamp`].
@@ -28,6 +28,7 @@ use hmac_sha256::Hash;
 
 use self::directory::Directory;
 use self::stamp::{BootClock, Timestamp};
+use self::sweep::Sweeper;
 use self::system::client::{self, Inbox};
 use self::system::{DirectoryFiles, LockedFile};
 use self::text::FileContent;
@@ -49,6 +50,7 @@ use crate::token::Token;
 mod directory;
 mod notifications;
 mod stamp;
+mod sweep;
 #[cfg_attr(unix, path = "unix/mod.rs")]
 #[cfg_attr(windows, path = "windows/mod.rs")]
 mod system;
@@ -63,6 +65,7 @@ struct FileBackendInner {
     directory: Directory,
     inbox: Inbox,
     clock: BootClock,
+    sweeper: Sweeper,
 }
 
 impl FileBackend {
@@ -71,9 +74,11 @@ impl FileBackend {
             directory: Directory::open(&directory_from_url(url)?)?,
             inbox: Inbox::new(events),
             clock: BootClock::detect(),
+            sweeper: Sweeper::default(),
         };
         inner.directory.with_files(|files| {
             inner.inbox.ensure_exists(files)?;
+            inner.sweeper.start(files)?;
             client::remove_dead_inboxes(files)
         })?;
         Ok(FileBackend { inner: Arc::new(inner) })
@@ -139,7 +144,16 @@ fn directory_from_url(url: &BackendUrl) -> Result<String> {
 impl Backend for FileBackend {
     fn acquire(&self, waiter: &Arc<LockRequest>, mode: AcquireMode) -> ReplyFuture<AcquireReply> {
         let owner = Owner::new(waiter, self.inner.inbox.id());
-        self.update(&waiter.name, move |record, env| record.acquire(owner.clone(), mode, env))
+        let reply =
+            self.update(&waiter.name, move |record, env| record.acquire(owner.clone(), mode, env));
+        let inner = self.inner.clone();
+        Box::pin(async move {
+            // A poll creates no file. An error of the directory also fails the update.
+            if mode != AcquireMode::Poll {
+                let _ = inner.directory.with_files(|files| inner.sweeper.step(files, inner.clock));
+            }
+            reply.await
+        })
     }
 
     fn release(
@@ -225,6 +239,7 @@ impl Backend for FileBackend {
 
     fn close(&self) -> ReplyFuture<()> {
         self.inner.inbox.remove(self.inner.directory.path());
+        self.inner.sweeper.stop();
         Box::pin(async { Ok(()) })
     }
 }

@@ -68,6 +68,14 @@ impl DirectoryFiles {
         self.try_lock_file(name, self.open_file(name, OFlags::RDWR | OFlags::CREATE)?)
     }
 
+    /// Like `try_lock`, but fails if the file is missing.
+    pub(super) fn try_lock_existing<'a>(
+        &'a self,
+        name: &'a str,
+    ) -> io::Result<Option<LockedFile<'a>>> {
+        self.try_lock_file(name, self.open_file(name, OFlags::RDWR)?)
+    }
+
     fn try_lock_file<'a>(
         &'a self,
         name: &'a str,
@@ -102,6 +110,12 @@ impl DirectoryFiles {
 
     pub(super) fn file_names(&self) -> io::Result<Vec<String>> {
         entry_names(Dir::read_from(&self.0)?)
+    }
+
+    /// Reads the names in the directory on demand, up to the first error.
+    pub(super) fn stream_file_names(&self) -> io::Result<impl Iterator<Item = String> + use<>> {
+        let entries = Dir::read_from(&self.0)?.map_while(|entry| entry.ok());
+        Ok(entries.map(|entry| entry.file_name().to_string_lossy().into_owned()))
     }
 }
 

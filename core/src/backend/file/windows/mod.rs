@@ -71,8 +71,24 @@ impl DirectoryFiles {
 
     /// Locks the file of a name. Returns `None` if another program is using the files.
     pub(super) fn try_lock<'a>(&'a self, name: &'a str) -> io::Result<Option<LockedFile<'a>>> {
+        self.try_lock_with(name, &read_write())
+    }
+
+    /// Like `try_lock`, but fails if the file is missing.
+    pub(super) fn try_lock_existing<'a>(
+        &'a self,
+        name: &'a str,
+    ) -> io::Result<Option<LockedFile<'a>>> {
+        self.try_lock_with(name, read_write().create(false))
+    }
+
+    fn try_lock_with<'a>(
+        &'a self,
+        name: &'a str,
+        options: &OpenOptions,
+    ) -> io::Result<Option<LockedFile<'a>>> {
         let Some(last_token) = self.try_lock_directory()? else { return Ok(None) };
-        match self.open_file(name, &read_write()) {
+        match self.open_file(name, options) {
             Ok(file) => Ok(Some(LockedFile { files: self, name, file, last_token })),
             Err(error) if is_in_use(&error) => Ok(None),
             Err(error) => Err(error),
@@ -112,6 +128,12 @@ impl DirectoryFiles {
             names.extend(entry?.file_name().into_string());
         }
         Ok(names)
+    }
+
+    /// Reads the names in the directory on demand, up to the first error.
+    pub(super) fn stream_file_names(&self) -> io::Result<impl Iterator<Item = String> + use<>> {
+        let entries = fs::read_dir(&self.0)?.map_while(|entry| entry.ok());
+        Ok(entries.map(|entry| entry.file_name().to_string_lossy().into_owned()))
     }
 }
 
