@@ -16,7 +16,7 @@ use crate::protocol::timing::MAX_BACKOFF;
 use crate::runtime::clock::{Instant, sleep, timeout};
 use crate::runtime::exit::{self, MAX_FAILOVER_WAIT, Releaser};
 
-/// The maximum time that a close waits for pending releases.
+/// The maximum time that a close waits for pending releases, and then for the removal of leftovers.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(450);
 /// The time before each check for a failover. Most exits are over by then.
 const FAILOVER_CHECK_DELAY: Duration = Duration::from_millis(100);
@@ -70,13 +70,14 @@ impl ClientInner {
             self.held_leases().iter().for_each(|held| _ = held.handle(closed, Instant::now()));
         }
         clean_up(&self, self.registry.leases());
+        let until = Instant::now().plus(CLOSE_TIMEOUT);
         match mode {
             CloseMode::AtExit => self.settle_at_exit().await,
             _ => drop(timeout(CLOSE_TIMEOUT, self.settled()).await),
         }
         let held = self.held_leases();
         if mode != CloseMode::Plain || (held.is_empty() && self.is_settled()) {
-            self.disconnect().await;
+            self.disconnect(Instant::now().until(until)).await;
         } else if is_first {
             warn_about_held_leases(&held);
             self.engine.spawn(self.clone().disconnect_after_last_lease());
@@ -120,11 +121,13 @@ impl ClientInner {
         }
         clean_up(&self, self.registry.leases());
         self.settled().await;
-        self.disconnect().await;
+        self.disconnect(CLOSE_TIMEOUT).await;
     }
 
-    async fn disconnect(&self) {
+    /// Lets the backend remove its leftovers for up to `spare_time`, and closes it.
+    async fn disconnect(&self, spare_time: Duration) {
         let disconnect = async || {
+            let _ = timeout(spare_time, self.backend.remove_leftovers()).await;
             let _ = timeout(DISCONNECT_TIMEOUT, self.backend.close()).await;
             self.registry.stop_watchdog();
         };

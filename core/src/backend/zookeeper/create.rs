@@ -14,7 +14,7 @@ use crate::options::NodeLayout;
 use crate::runtime::clock::Instant;
 
 /// The maximum number of attempts to create missing parent nodes. One may not be enough, because
-/// the servers can remove an empty container at any moment.
+/// the servers and other clients can remove an empty container at any moment.
 const MAX_CREATE_DIRECTORY_RETRIES: u32 = 5;
 
 /// The result of searching for a node after the reply to its create request was lost.
@@ -158,7 +158,7 @@ impl NodeTask<'_> {
             results = join_all(paths.iter().map(|path| session.create_container(path))).await;
         }
         if results.iter().any(|result| match result {
-            Ok(()) => true,
+            Ok(_) => true,
             Err(error) => error.was_processed_by_leader(),
         }) {
             self.heartbeat.record_write(sent);
@@ -176,7 +176,9 @@ impl NodeTask<'_> {
                 | RequestError::SessionEnded,
             )) => Ok(()),
             Some(Err(error)) => Err(error),
-            Some(Ok(())) | None => {
+            None => Ok(()),
+            Some(Ok(stat)) => {
+                self.containers.record_creation(self.directory, stat.czxid);
                 self.heartbeat.cache_directory(self.directory, Some(NextNumber::FIRST));
                 Ok(())
             }

@@ -11,6 +11,8 @@ use crate::error::{Error, ErrorKind};
 pub(super) enum RequestError {
     NoNode,
     NodeExists,
+    /// The node can't be deleted, because it has children.
+    NotEmpty,
     NoAuth,
     /// The parent is an ephemeral node, which can have no children.
     EphemeralParent,
@@ -109,6 +111,12 @@ impl Ensemble {
             RequestError::NoNode | RequestError::NodeExists => Error::unavailable(format!(
                 "{self} kept removing the lock's node while fencelock created it"
             )),
+            RequestError::NotEmpty => Error::new(
+                ErrorKind::Conflict,
+                format!(
+                    "{self} can't delete a node below the lock's path, because it has children"
+                ),
+            ),
             RequestError::Unimplemented => Error::new(
                 ErrorKind::Unsupported,
                 format!("{self} is too old; locks need 3.6 or later"),

@@ -53,7 +53,8 @@ impl ZooKeeperInner {
         let nodes = nodes.collect::<Result<Vec<_>>>()?;
         self.nodes().extend(nodes.iter().map(|node| (node.owner(), node.clone())));
         let (inner, all) = (self.clone(), nodes.clone());
-        let session = Arc::new(self.sessions.get(waiter.ttl));
+        let sizes = Vec::from_iter(nodes.iter().map(|node| self.path_bytes(node)));
+        let mut session = self.sessions.reserve(waiter.ttl, sizes.iter().sum());
         self.sessions.runtime().spawn(async move {
             let creations = match session.heartbeat().await {
                 Ok(heartbeat) => tokio::select! {
@@ -63,9 +64,10 @@ impl ZooKeeperInner {
                 Err(_) => Vec::new(),
             };
             let creations = creations.into_iter().chain(repeat_with(|| Creation::NotCreated));
-            for (node, creation) in all.into_iter().zip(creations) {
+            for ((node, creation), bytes) in all.into_iter().zip(creations).zip(sizes) {
                 let mode = if node.is_follower { AcquireMode::Try } else { mode };
-                tokio::spawn(inner.clone().run_node_task(node, session.clone(), mode, creation));
+                let session = session.split_off(bytes);
+                tokio::spawn(inner.clone().run_node_task(node, session, mode, creation));
             }
         });
         Ok(nodes)
@@ -112,7 +114,7 @@ impl ZooKeeperInner {
         for is_retry in [false, true] {
             let Ok(()) = session.wait_until_connected().await else { break };
             let Ok((listings, _)) = session.list_all(&directories, None).await else { break };
-            let (mut operations, mut numbers) = (Vec::new(), Vec::new());
+            let (mut operations, mut numbers, mut new) = (Vec::new(), Vec::new(), Vec::new());
             for (node, listing) in nodes.iter().zip(listings) {
                 let (directory, name) = (&node.directory, node.name_prefix(self.layout.naming));
                 match listing.map(|children| has_room(&name, children)) {
@@ -120,6 +122,7 @@ impl ZooKeeperInner {
                     Err(RequestError::NoNode) => {
                         operations.push(Operation::CreateContainer(directory.clone()));
                         numbers.push(Some(NextNumber::FIRST));
+                        new.push(directory);
                     }
                     Ok(true) => {
                         numbers.push(heartbeat.take_next_number(directory));
@@ -145,9 +148,13 @@ impl ZooKeeperInner {
                     let free = &directories[..count];
                     free.iter().for_each(|directory| heartbeat.cache_directory(directory, None));
                     let read = read_new_nodes(heartbeat, free, created, &numbers, sent).await;
+                    if let Some([Creation::Created((_, stat, _)), ..]) = read.as_deref() {
+                        new.iter()
+                            .for_each(|path| self.containers.record_creation(path, stat.czxid));
+                    }
                     return read.unwrap_or_else(|| unknown(count));
                 }
-                // The root is missing, or the servers have just removed an empty directory.
+                // The root is missing, or an empty directory has just been removed.
                 Err((Some(_), RequestError::NoNode)) if !is_retry => {
                     let paths = self.layout.root.path_with_ancestors();
                     join_all(paths.iter().map(|path| session.create_container(path))).await;

@@ -21,7 +21,8 @@ use crate::error::Error;
 use crate::protocol::owner::OwnerId;
 use crate::runtime::clock::Instant;
 
-/// The maximum number of nodes whose existence one heartbeat transaction checks.
+/// The maximum number of nodes whose existence one heartbeat transaction checks. The pool limits the
+/// bytes of their paths.
 const MAX_NODES_PER_CHECK: usize = 200;
 /// The maximum number of lock directories for which the DELETE permission is cached.
 const MAX_CACHED_DELETE_PERMISSIONS: usize = 4_096;
@@ -190,6 +191,11 @@ impl Heartbeat {
                 Err(_) => Err(RequestError::SessionEnded),
             },
         }
+    }
+
+    /// Waits until the latest heartbeat is acknowledged, so that optional work gives way to it.
+    pub(super) async fn wait_until_between_beats(&self) {
+        let _ = self.beats.subscribe().wait_for(|beats| beats.acknowledged == beats.started).await;
     }
 
     /// Checks one node through the leader. A heartbeat would check every lock of the session.

@@ -219,9 +219,7 @@ async fn read_queues(
             Ok((bytes, stat)) => (NodeData::parse(&bytes), stat),
             Err(RequestError::NoNode) => continue,
             // Another program's ACL hides this node's data, so show only its name.
-            Err(RequestError::NoAuth) => {
-                (None, NodeStat { czxid: 0, ephemeral_owner: 0, ctime: 0 })
-            }
+            Err(RequestError::NoAuth) => (None, NodeStat::default()),
             Err(error) => return Err(error),
         };
         queues[index].push(ChildNode { name, stat, data });

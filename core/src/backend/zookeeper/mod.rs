@@ -2,8 +2,8 @@
 //! directory*, a container node with the lock's name. The waiters with the lowest numbers hold the
 //! lock.
 //!
-//! All locks with the same ttl share a *session*, whose timeout is that ttl. A heartbeat keeps the
-//! session alive with periodic writes. `deadline.rs` calculates how long the
+//! Locks with the same ttl share a *session* until it is full, and its timeout is that ttl. A
+//! heartbeat keeps the session alive with periodic writes. `deadline.rs` calculates how long the
 //! session's leases are guaranteed to last.
 //!
 //! A task ([`node`]) owns each waiter's node from creation to deletion, so a cancelled call leaves
@@ -16,6 +16,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 
 use self::address::{Address, Root};
+use self::containers::Containers;
 use self::create::Creation;
 use self::error::{Ensemble, RequestError};
 use self::node::{LockNode, NodeState, PathLayout};
@@ -35,11 +36,13 @@ use crate::protocol::messages::{
 };
 use crate::protocol::owner::OwnerId;
 use crate::protocol::timing::Validity;
+use crate::runtime::task::OwnedTask;
 use crate::token::Token;
 
 mod address;
 mod batch;
 mod connection;
+mod containers;
 mod create;
 mod deadline;
 mod error;
@@ -60,10 +63,14 @@ mod tls;
 
 /// The time that the result of a release is kept, because a caller that timed out may retry.
 const RELEASE_RESULT_TTL: Duration = Duration::from_secs(30);
+/// The bytes of a stored path besides its directory and its name prefix: the path's length, a slash,
+/// and the sequence number, which may have a sign.
+const PATH_OVERHEAD_BYTES: usize = 4 + 1 + 11;
 
 /// The backend for ZooKeeper.
 pub(super) struct ZooKeeper {
     inner: Arc<ZooKeeperInner>,
+    _remove_containers: OwnedTask,
 }
 
 /// The backend's state, shared with requests in flight because they may outlive the [`ZooKeeper`].
@@ -72,6 +79,7 @@ struct ZooKeeperInner {
     layout: PathLayout,
     chroot_len: usize,
     sessions: Arc<SessionPool>,
+    containers: Arc<Containers>,
     events: Arc<dyn EventSink>,
     nodes: Mutex<HashMap<OwnerId, Arc<LockNode>>>,
     request_timeout: Duration,
@@ -115,16 +123,20 @@ impl ZooKeeper {
             events.clone(),
             settings.connect_timeout,
         );
+        let (sessions, naming) = (Arc::new(sessions), settings.node_layout.unwrap_or_default());
+        let containers = Arc::new(Containers::new(sessions.clone(), naming));
+        let _remove_containers = OwnedTask::spawn(containers.clone().keep_removing_idle());
         let inner = ZooKeeperInner {
             ensemble,
-            layout: PathLayout { root, naming: settings.node_layout.unwrap_or_default() },
+            layout: PathLayout { root, naming },
             chroot_len,
-            sessions: Arc::new(sessions),
+            sessions,
+            containers,
             events,
             nodes: Mutex::default(),
             request_timeout: settings.request_timeout,
         };
-        Ok(ZooKeeper { inner: Arc::new(inner) })
+        Ok(ZooKeeper { inner: Arc::new(inner), _remove_containers })
     }
 }
 
@@ -224,6 +236,11 @@ impl Backend for ZooKeeper {
         Box::pin(async move { inner.guarantees().await })
     }
 
+    fn remove_leftovers(&self) -> ReplyFuture<()> {
+        let inner = self.inner.clone();
+        Box::pin(async move { inner.containers.remove_all().map(Ok).await })
+    }
+
     fn close(&self) -> ReplyFuture<()> {
         Box::pin(self.inner.sessions.close().map(Ok))
     }
@@ -247,26 +264,34 @@ impl ZooKeeperInner {
         let directory = self.layout.root.directory(&waiter.name)?;
         let node = Arc::new(LockNode::new(waiter.clone(), directory, false));
         nodes.insert(waiter.owner, node.clone());
-        let session = Arc::new(self.sessions.get(waiter.ttl));
+        let session = self.sessions.reserve(waiter.ttl, self.path_bytes(&node));
         let task = self.clone().run_node_task(node.clone(), session, mode, Creation::NotCreated);
         self.sessions.runtime().spawn(task);
         Ok(Some(node))
     }
 
+    /// Returns the bytes that a node's path takes in its session.
+    fn path_bytes(&self, node: &LockNode) -> usize {
+        let name = node.name_prefix(self.layout.naming);
+        self.chroot_len + node.directory.len() + name.len() + PATH_OVERHEAD_BYTES
+    }
+
     async fn run_node_task(
         self: Arc<Self>,
         node: Arc<LockNode>,
-        session: Arc<SessionRef>,
+        session: SessionRef,
         mode: AcquireMode,
         creation: Creation,
     ) {
+        self.containers.begin_use(&node.directory);
         match session.heartbeat().await {
             Ok(heartbeat) => {
-                node::run_task(&node, &heartbeat, &self.layout, mode, creation, &*self.events)
-                    .await;
+                let (layout, containers, events) = (&self.layout, &self.containers, &*self.events);
+                node::run_task(&node, &heartbeat, layout, containers, mode, creation, events).await;
             }
             Err(error) => node.reject(error),
         }
+        self.containers.end_use(&node.directory);
         drop(session);
         if node.is_releasing() && !node.is_caller_awaiting_release() {
             tokio::time::sleep(RELEASE_RESULT_TTL).await;

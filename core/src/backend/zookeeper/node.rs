@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::address::Root;
+use super::containers::Containers;
 use super::create::Creation;
 use super::error::RequestError;
 use super::heartbeat::Heartbeat;
@@ -210,12 +211,14 @@ pub(super) async fn run_task(
     node: &Arc<LockNode>,
     heartbeat: &Arc<Heartbeat>,
     layout: &PathLayout,
+    containers: &Containers,
     mode: AcquireMode,
     creation: Creation,
     events: &dyn EventSink,
 ) {
     let _ = node.heartbeat.set(Arc::downgrade(heartbeat));
-    let task = NodeTask { node, heartbeat, layout, mode, events, directory: &node.directory };
+    let directory = &node.directory;
+    let task = NodeTask { node, heartbeat, layout, containers, mode, events, directory };
     tokio::select! {
         biased;
         () = task.run(creation) => {}
@@ -238,6 +241,7 @@ pub(super) struct NodeTask<'a> {
     pub(super) node: &'a Arc<LockNode>,
     pub(super) heartbeat: &'a Arc<Heartbeat>,
     pub(super) layout: &'a PathLayout,
+    pub(super) containers: &'a Containers,
     mode: AcquireMode,
     events: &'a dyn EventSink,
     pub(super) directory: &'a str,

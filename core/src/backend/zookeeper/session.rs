@@ -79,7 +79,7 @@ pub(super) struct Session {
 }
 
 /// The fields of a node's `Stat` that fencelock uses.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct NodeStat {
     /// The id of the transaction that created the node.
     pub(super) czxid: i64,
@@ -87,6 +87,7 @@ pub(super) struct NodeStat {
     pub(super) ephemeral_owner: i64,
     /// The creation time according to the leader's clock, in Unix milliseconds.
     pub(super) ctime: i64,
+    pub(super) has_children: bool,
 }
 
 impl NodeStat {
@@ -98,7 +99,8 @@ impl NodeStat {
 
 impl From<zk::Stat> for NodeStat {
     fn from(stat: zk::Stat) -> Self {
-        NodeStat { czxid: stat.czxid, ephemeral_owner: stat.ephemeral_owner, ctime: stat.ctime }
+        let zk::Stat { czxid, ephemeral_owner, ctime, num_children, .. } = stat;
+        NodeStat { czxid, ephemeral_owner, ctime, has_children: num_children > 0 }
     }
 }
 
@@ -302,9 +304,11 @@ impl Session {
 
     /// Creates a container node, which the servers eventually remove after its last child is
     /// deleted.
-    pub(super) fn create_container<'a>(&'a self, path: &'a str) -> RequestFuture<'a, ()> {
+    pub(super) fn create_container<'a>(&'a self, path: &'a str) -> RequestFuture<'a, NodeStat> {
         let options = zk::CreateMode::Container.with_acls(self.acls);
-        send(async move { self.connection().client.create(path, b"", &options).await.map(drop) })
+        send(
+            async move { Ok(self.connection().client.create(path, b"", &options).await?.0.into()) },
+        )
     }
 
     /// Atomically deletes and recreates an empty node, which resets its sequence counter. The new
@@ -472,6 +476,7 @@ impl From<zk::Error> for RequestError {
         match error {
             E::NoNode => RequestError::NoNode,
             E::NodeExists => RequestError::NodeExists,
+            E::NotEmpty => RequestError::NotEmpty,
             E::NoAuth => RequestError::NoAuth,
             E::NoChildrenForEphemerals => RequestError::EphemeralParent,
             E::ConnectionLoss | E::SessionMoved => RequestError::ReplyLost,

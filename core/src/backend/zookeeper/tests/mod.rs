@@ -28,6 +28,7 @@ use crate::token::Token;
 mod acquire;
 mod admin;
 mod batch;
+mod containers;
 mod deadlines;
 mod followers;
 mod limits;
@@ -37,6 +38,7 @@ mod release;
 mod round_trips;
 mod session_safety;
 mod sessions;
+mod sizes;
 mod waiting;
 
 const TTL: Duration = ms(30_000);
@@ -198,6 +200,36 @@ async fn connect(url: &str) -> ZooKeeper {
 
 fn waiter(ttl: Duration) -> Arc<LockRequest> {
     waiter_with_limit(1, ttl)
+}
+
+fn waiter_for(name: &str) -> Arc<LockRequest> {
+    Arc::new(LockRequest {
+        name: Name::new(name).unwrap(),
+        ..Arc::into_inner(waiter(TTL)).unwrap()
+    })
+}
+
+/// Acquires the names in as few transactions as possible, like `lock_all`.
+async fn hold_all(
+    backend: &ZooKeeper,
+    names: impl Iterator<Item = String>,
+) -> Vec<Arc<LockRequest>> {
+    let waiters = Vec::from_iter(names.map(|name| waiter_for(&name)));
+    let mut rest = waiters.as_slice();
+    while let [first, next @ ..] = rest {
+        let names = Vec::from_iter(next.iter().map(|waiter| waiter.name.clone()));
+        let followers = &next[..backend.max_followers(first, &names)];
+        let reply = backend.acquire_with_followers(first, AcquireMode::Try, followers);
+        let (reply, grants) = expect_soon("a reply", reply).await.unwrap();
+        expect_granted(reply);
+        rest = &next[grants.len()..];
+    }
+    waiters
+}
+
+async fn release_all(backend: &ZooKeeper, waiters: &[Arc<LockRequest>]) {
+    let releases = waiters.iter().map(|waiter| backend.release(waiter, None, false));
+    expect_soon("the releases", futures_util::future::try_join_all(releases)).await.unwrap();
 }
 
 /// Returns a waiter that allows at most `limit` leases of the name at the same time.
