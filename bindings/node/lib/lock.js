@@ -10,6 +10,8 @@ const { activeTrace, link } = require('./tracing.js')
 
 const ACQUIRE_OPTIONS = { timeout: check.number, signal: check.signal }
 const ACQUIRE_SYNC_OPTIONS = { timeout: check.number }
+/** Other libraries' attempts take a timeout, which must not be dropped silently. */
+const NO_OPTIONS = {}
 
 /** A distributed lock. See index.d.ts next to this file. */
 class Lock {
@@ -65,7 +67,8 @@ class Lock {
     return new Lease(check.INTERNAL, lease, this.#client)
   }
 
-  async tryAcquire() {
+  async tryAcquire(options) {
+    check.options(options, NO_OPTIONS)
     const lease = await call(() => this.#native.tryAcquire(bridge(), false, activeTrace()))
     return lease === null ? null : new Lease(check.INTERNAL, lease, this.#client)
   }
@@ -78,7 +81,8 @@ class Lock {
     return new Lease(check.INTERNAL, lease, this.#client)
   }
 
-  tryAcquireSync() {
+  tryAcquireSync(options) {
+    check.options(options, NO_OPTIONS)
     const lease = callSync(() => this.#native.tryAcquire(bridge(), true, activeTrace()))
     return lease === null ? null : new Lease(check.INTERNAL, lease, this.#client)
   }

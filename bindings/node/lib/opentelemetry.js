@@ -4,14 +4,16 @@
 
 const { metrics, trace } = require('@opentelemetry/api')
 const native = require('./native.js')
+const check = require('./arguments.js')
 const { version } = require('../package.json')
 const { setTracing } = require('./tracing.js')
 
 const SECONDS = { unit: 's', advice: { explicitBucketBoundaries: native.buckets() } }
 
 function instrument(client, options) {
+  const { meterProvider = metrics } = check.options(options, { meterProvider: (given) => given })
   setTracing({ active, link })
-  const meter = (options?.meterProvider ?? metrics).getMeter('fencelock', version)
+  const meter = meterProvider.getMeter('fencelock', version)
   const wait = new HistogramExporter(meter.createHistogram('fencelock.wait_time', SECONDS))
   const use = new HistogramExporter(meter.createHistogram('fencelock.use_time', SECONDS))
   const pending = meter.createObservableUpDownCounter('fencelock.pending_requests')

@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict'
 import * as fencelock from '../index.mjs'
+import { instrument } from '../lib/opentelemetry.js'
 import { backendUrl, HANG_TIMEOUT, test, uniqueName, waitUntil } from './support.mjs'
 
 const { connect, InvalidArgumentError } = fencelock
@@ -106,6 +107,47 @@ for (const [kind, option] of Object.entries(INDIRECT)) {
     await client.close()
   })
 }
+
+test('g10 every call rejects an object whose options it would drop', async () => {
+  const client = await connect('memory:')
+  const [lock, lease] = [client.lock('a'), await client.lock('b').acquire()]
+  const calls = [
+    (options) => connect('memory:', options),
+    (options) => fencelock.connectSync('memory:', options),
+    (options) => client.lock('a', options),
+    (options) => client.lockAll(['a'], options),
+    (options) => client.close(options),
+    (options) => client.closeSync(options),
+    (options) => lock.acquire(options),
+    (options) => lock.acquireSync(options),
+    (options) => lock.tryAcquire(options),
+    (options) => lock.tryAcquireSync(options),
+    (options) => lock.using(assert.fail, options),
+    (options) => lock.transaction({}, assert.fail, options),
+    (options) => lease.transaction({}, assert.fail, options),
+    (options) => instrument(client, options),
+  ]
+  class Config {
+    #values = { prefix: 'shop:' }
+    get(key) {
+      return this.#values[key]
+    }
+  }
+  for (const [options, says] of [
+    [Promise.resolve({ prefix: 'shop:' }), '`await`'],
+    [new Map([['prefix', 'shop:']]), 'Map'],
+    [new URLSearchParams('prefix=shop:'), 'URLSearchParams'],
+    [new Date(), 'Date'],
+    [[], 'Array'],
+    [new Config(), 'Config'],
+    [Object.create({ prefx: 'shop:' }), 'unknown option prefx'],
+  ]) {
+    for (const call of calls) await assert.rejects(async () => call(options), invalid(says))
+  }
+  await assert.rejects(lock.tryAcquire({ timeout: 500 }), invalid('timeout', 'expected none'))
+  for (const empty of [{}, Object.create(null), new (class {})()]) client.lock('a', empty)
+  await client.close({ force: true })
+})
 
 test('g10 a signal in place of the options is rejected', async () => {
   const client = await connect('memory:')
