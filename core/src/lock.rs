@@ -131,7 +131,8 @@ impl Lock {
     ///
     /// The call waits up to the request timeout for the server's reply, and retries within that
     /// time if the connection breaks. In a burst, it first waits behind this client's other calls,
-    /// for up to 30 s or the request timeout, whichever is longer. Cancel-safe like
+    /// for up to 30 s or the request timeout, whichever is longer. With
+    /// [`min_hold`](LockOptions::min_hold), it waits longer for the reply. Cancel-safe like
     /// [`acquire`](Lock::acquire).
     ///
     /// A taken lock is an error, as in tokio and std, so `?` never continues without the lock. To

@@ -45,6 +45,8 @@ mod contract {
     #[cfg(feature = "memory")]
     mod growth;
     mod host_runtimes;
+    #[cfg(feature = "redis")]
+    mod jobs;
     #[cfg(all(
         target_os = "linux",
         feature = "memory",
@@ -57,6 +59,7 @@ mod contract {
     #[cfg(feature = "redis")]
     mod redis_faults;
     mod scoped_and_lazy;
+    mod settings;
     mod shared_and_multi_locks;
     mod turns;
 }

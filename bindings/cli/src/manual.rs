@@ -21,6 +21,11 @@ const ENVIRONMENT: &[(&str, &str)] = &[
         "The credentials for the server, which override those in the URL and need no \
          percent-encoding.",
     ),
+    (
+        "FENCELOCK_PREFIX, FENCELOCK_COLLECTION",
+        "The prefix of the keys in Redis, and the database.collection in MongoDB. They must agree \
+         with fl.prefix and fl.collection, if the URL has those.",
+    ),
     ("FENCELOCK_NAME", "The name of the lock, which run passes to its command."),
     (
         "FENCELOCK_TOKEN",

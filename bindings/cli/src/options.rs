@@ -215,6 +215,8 @@ impl Run {
         let backstop = self.max_hold.map(|max_hold| max_hold.saturating_add(time_to_stop));
         let options = LockOptions::new().ttl(self.ttl).max_hold(backstop);
         let options = options.min_hold(self.min_hold);
+        let skips = self.wait_options.timeout() == Some(Duration::ZERO);
+        let options = if skips { options.job() } else { options };
         match self.limit {
             Some(limit) => options.limit(limit),
             None if self.shared => options.shared(),

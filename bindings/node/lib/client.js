@@ -7,7 +7,7 @@ const { ClosedError, InvalidArgumentError } = require('./errors.js')
 const { fromJson } = require('./json.js')
 const { Lease } = require('./lease.js')
 const { Lock } = require('./lock.js')
-const { optionTable } = require('./options.js')
+const { optionTable, variables } = require('./options.js')
 const { activeTrace } = require('./tracing.js')
 
 /** The core's limit. Checking it here saves the copy of a huge array. */
@@ -31,7 +31,7 @@ function connectSync(url, options) {
 function connectArguments(url, options) {
   const to = check.text(url ?? urlFromEnv(), 'url')
   const table = optionTable('client')
-  return [to, table.asTexts(table.read(options))]
+  return [to, [...table.asTexts(table.read(options)), ...variables()]]
 }
 
 /** Reads FENCELOCK_URL. The core can't, because a worker, Jest and Bun have their own `process.env`. */

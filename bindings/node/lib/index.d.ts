@@ -85,7 +85,8 @@ export interface LockOptions {
   /**
    * The shortest time for which the lock stays taken after the acquire: up to 24 h. An earlier
    * release still returns at once. Use it for a short job that only one of your servers should run.
-   * This time only applies after a release, so keep `maxHold` above it.
+   * This time only applies after a release, so keep `maxHold` above it. `tryAcquire` then waits 5 to
+   * 30 s for a stalled server, so that the job still runs (`core/docs/jobs.md`).
    */
   minHold?: number
   /**

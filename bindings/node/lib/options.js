@@ -38,4 +38,13 @@ function makeTable(rows) {
   }
 }
 
-module.exports = { optionTable }
+let variableNames
+
+/** Returns the variables that move the locks, as the texts of an option for the core. */
+function variables() {
+  variableNames ??= JSON.parse(native.optionKinds()).variables
+  const values = variableNames.map((name) => [name, process.env[name]])
+  return ['variables', JSON.stringify(Object.fromEntries(values))]
+}
+
+module.exports = { optionTable, variables }

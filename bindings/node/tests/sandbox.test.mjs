@@ -65,6 +65,19 @@ test('sandbox: g2 an error of Node itself gets the loss as its cause', async (t)
   }
 })
 
+test('sandbox: g1 only its own process.env has the prefix', async (t) => {
+  const { connect, context } = await sandbox(t)
+  const url = backendUrl(t, 'memory')
+  process.env.FENCELOCK_PREFIX = 'outside:'
+  t.after(() => delete process.env.FENCELOCK_PREFIX)
+  for (const variable of [undefined, 'inside:']) {
+    context.process.env.FENCELOCK_PREFIX = variable
+    await using holder = await connect(url, { prefix: variable ?? 'fencelock:' })
+    await using rival = await connect(url)
+    await holder.lock('a').using(async () => assert.equal(await rival.lock('a').tryAcquire(), null))
+  }
+})
+
 test('sandbox: g10 only its own process.env has the URL', async (t) => {
   const { connect, context } = await sandbox(t)
   process.env.FENCELOCK_URL = 'outside:'

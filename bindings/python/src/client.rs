@@ -39,7 +39,9 @@ impl Client {
         let names = names?;
         let mut options = LockOptions::new();
         for option in given {
-            options = convert::option(&LOCK, options, option)?;
+            // Only `skip_if_locked` passes this name.
+            let is_job = option.0.extract::<&str>().is_ok_and(|name| name == "job");
+            options = if is_job { options.job() } else { convert::option(&LOCK, options, option)? };
         }
         Ok(Lock(panic::catch(|| self.0.lock(names, options))?))
     }

@@ -198,6 +198,14 @@ def test_g10_urls(monkeypatch: pytest.MonkeyPatch) -> None:
     fencelock.connect().close()
 
 
+def test_g1_the_prefix_comes_from_the_environment(monkeypatch: pytest.MonkeyPatch) -> None:
+    with fencelock.connect("memory:variables", prefix="shop:") as holder, holder.lock("a"):
+        for prefix, is_locked in [("shop:", True), ("staging:", False)]:
+            monkeypatch.setenv("FENCELOCK_PREFIX", prefix)
+            with fencelock.connect("memory:variables") as rival:
+                assert rival.lock("a").locked() is is_locked
+
+
 def test_g10_async_calls_check_as_well(client: Client) -> None:
     with pytest.raises(InvalidArgument):
         client.lock("a").acquire_async(timeout=-1).send(None)

@@ -2,45 +2,59 @@
 
 use std::time::Duration;
 
-use fencelock::option_table::{self, CLIENT, Kind, LOCK, Table, Value};
+use fencelock::option_table::{self, CLIENT, Kind, LOCK, Table, VARIABLES, Value};
 use fencelock::{CallTimeout, ClientOptions, Error, ErrorKind, LockOptions, Result};
 
 /// Converts the options of a lock from texts, in which each name is followed by its value.
 ///
 /// A time is a number of milliseconds, and a flag is `true` or `false`. Texts can cross every
-/// boundary, including JSON, which has no NaN.
+/// boundary, including JSON, which has no NaN. The name `job` stands for
+/// [`LockOptions::job`], which users can't set.
 ///
 /// # Errors
 ///
 /// `InvalidArgument` for an unknown option or a value out of range.
 pub fn lock_options(texts: &[impl AsRef<str>]) -> Result<LockOptions> {
-    from_texts(&LOCK, texts)
-}
-
-/// Converts the options of a client, like [`lock_options`].
-pub fn client_options(language: &'static str, texts: &[impl AsRef<str>]) -> Result<ClientOptions> {
-    Ok(from_texts(&CLIENT, texts)?.language(language))
-}
-
-fn from_texts<O: Default>(table: &Table<O>, texts: &[impl AsRef<str>]) -> Result<O> {
-    texts.as_chunks::<2>().0.iter().try_fold(O::default(), |options, pair| {
-        let (name, text) = (pair[0].as_ref(), pair[1].as_ref());
-        let value = match (table.kind(name)?, text.trim().parse()) {
-            (Kind::Time, Ok(millis)) => Value::Seconds(seconds(millis)),
-            (Kind::Count | Kind::CountOrAuto, Ok(count)) => Value::Count(count),
-            (Kind::Flag, _) => Value::Flag(text == "true"),
-            _ => Value::Text(text.to_owned()),
-        };
-        table.set(options, name, value)
+    pairs(texts).try_fold(LockOptions::new(), |options, (name, text)| match name {
+        "job" => Ok(options.job()),
+        _ => set(&LOCK, options, name, text),
     })
 }
 
+/// Converts the options of a client, like [`lock_options`].
+///
+/// A host with its own environment passes its [`VARIABLES`] as a JSON object named `variables`.
+pub fn client_options(language: &'static str, texts: &[impl AsRef<str>]) -> Result<ClientOptions> {
+    let options = ClientOptions::new().language(language);
+    pairs(texts).try_fold(options, |options, (name, text)| match name {
+        "variables" => serde_json::from_str(text).map(|it| options.variables(it)).map_err(|_| {
+            let text = format!("the variables {} must be strings", VARIABLES.join(" and "));
+            Error::new(ErrorKind::InvalidArgument, text)
+        }),
+        _ => set(&CLIENT, options, name, text),
+    })
+}
+
+fn pairs(texts: &[impl AsRef<str>]) -> impl Iterator<Item = (&str, &str)> {
+    texts.as_chunks::<2>().0.iter().map(|[name, text]| (name.as_ref(), text.as_ref()))
+}
+
+fn set<O: Default>(table: &Table<O>, options: O, name: &str, text: &str) -> Result<O> {
+    let value = match (table.kind(name)?, text.trim().parse()) {
+        (Kind::Time, Ok(millis)) => Value::Seconds(seconds(millis)),
+        (Kind::Count | Kind::CountOrAuto, Ok(count)) => Value::Count(count),
+        (Kind::Flag, _) => Value::Flag(text == "true"),
+        _ => Value::Text(text.to_owned()),
+    };
+    table.set(options, name, value)
+}
+
 /// Returns JSON with the kind of each option of a `client` and of a `lock`, for a host that checks
-/// the types of values itself.
+/// the types of values itself, and with the names of the `variables`.
 pub fn option_kinds() -> String {
     let row = |(name, kind)| (name, format!("{kind:?}"));
     let (client, lock) = (CLIENT.kinds().map(row), LOCK.kinds().map(row));
-    serde_json::json!({ "client": Vec::from_iter(client), "lock": Vec::from_iter(lock) })
+    serde_json::json!({ "client": Vec::from_iter(client), "lock": Vec::from_iter(lock), "variables": VARIABLES })
         .to_string()
 }
 

@@ -28,8 +28,12 @@ pub(super) struct MemoryBackend {
 
 impl MemoryBackend {
     /// Opens the namespace of the URL. `memory:` is private to the client, and `memory:NAME` is
-    /// shared within the process.
-    pub(super) fn open(url: &BackendUrl, events: &Arc<dyn EventSink>) -> Result<Self> {
+    /// shared by the clients of this process that have the same prefix.
+    pub(super) fn open(
+        url: &BackendUrl,
+        prefix: &str,
+        events: &Arc<dyn EventSink>,
+    ) -> Result<Self> {
         let name = url.without_scheme();
         let namespace = if name.is_empty() {
             Arc::default()
@@ -39,7 +43,8 @@ impl MemoryBackend {
                  options",
             ));
         } else {
-            shared_namespace(name)
+            // A name has no slash, so no two pairs give the same key.
+            shared_namespace(format!("{name}/{prefix}"))
         };
         let memory = MemoryBackend { namespace, client: ClientId::random() };
         memory.namespace().env.clients.insert(memory.client, Arc::downgrade(events));
@@ -73,16 +78,10 @@ impl Drop for MemoryBackend {
     }
 }
 
-fn shared_namespace(name: &str) -> Arc<Mutex<Namespace>> {
+fn shared_namespace(key: String) -> Arc<Mutex<Namespace>> {
     static NAMESPACES: PerProcess<Mutex<HashMap<String, Arc<Mutex<Namespace>>>>> =
         PerProcess::new();
-    NAMESPACES
-        .get()
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner)
-        .entry(name.to_owned())
-        .or_default()
-        .clone()
+    NAMESPACES.get().lock().unwrap_or_else(PoisonError::into_inner).entry(key).or_default().clone()
 }
 
 fn ready_reply<T: Send + 'static>(value: T) -> ReplyFuture<T> {

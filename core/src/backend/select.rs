@@ -135,7 +135,9 @@ async fn connect_once(
 ) -> Result<Arc<dyn Backend>> {
     match url.backend_kind()? {
         #[cfg(feature = "memory")]
-        BackendKind::Memory => Ok(Arc::new(memory::MemoryBackend::open(url, &events)?)),
+        BackendKind::Memory => {
+            Ok(Arc::new(memory::MemoryBackend::open(url, &settings.prefix, &events)?))
+        }
         #[cfg(all(feature = "file", not(target_family = "wasm")))]
         BackendKind::File => Ok(Arc::new(file::FileBackend::open(url, events)?)),
         #[cfg(feature = "redis")]

@@ -176,6 +176,13 @@ impl ClientOptions {
     pub(crate) fn into_settings(self, backend_kind: BackendKind) -> Result<Settings> {
         use BackendKind::{File, Memory, MongoDb, Quorum, Redis, ZooKeeper};
         let servers = &[Redis, Quorum, MongoDb, ZooKeeper];
+        // A lock's file has the plain name, just as with an empty prefix.
+        if backend_kind == File && self.prefix.as_ref().is_some_and(|prefix| !prefix.is_empty()) {
+            return Err(Error::invalid(format!(
+                "option `prefix` is not supported by {File}; remove it, and give each set of locks \
+                 its own directory"
+            )));
+        }
         for (option, is_given, kinds) in [
             ("prefix", self.prefix.is_some(), &[Memory, File, Redis, Quorum] as &[BackendKind]),
             ("collection", self.collection.is_some(), &[MongoDb]),
@@ -210,6 +217,7 @@ impl ClientOptions {
                 MongoDb => DEFAULT_MONGODB_REQUEST_TIMEOUT,
                 _ => DEFAULT_REQUEST_TIMEOUT,
             }),
+            has_request_timeout: self.request_timeout.is_some(),
             prefix: self.prefix.unwrap_or_else(|| "fencelock:".to_owned()),
             collection: self.collection.unwrap_or_else(|| DEFAULT_COLLECTION.to_owned()),
             root: self.root.unwrap_or_else(|| "/fencelock".to_owned()),
@@ -239,6 +247,8 @@ pub(crate) struct Settings {
     pub(crate) longest_ttl: Duration,
     pub(crate) connect_timeout: Duration,
     pub(crate) request_timeout: Duration,
+    /// True if the user has set `request_timeout`, which then also limits a job's attempt.
+    pub(crate) has_request_timeout: bool,
     pub(crate) prefix: String,
     pub(crate) collection: String,
     pub(crate) root: String,

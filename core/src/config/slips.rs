@@ -42,6 +42,9 @@ pub(crate) fn check_place(option: &str, value: &str) -> Result<()> {
         "a control character or an invisible mark"
     } else if has_comment(value) {
         "a # that looks like a comment"
+    } else if value.contains("${") {
+        // Spring would replace it, whereas the other languages would keep it.
+        "a placeholder that wasn't replaced"
     } else if has_stray_end(value) {
         "whitespace or a quote at one end"
     } else {

@@ -1,5 +1,6 @@
 //! The options of a client.
 
+use std::collections::HashMap;
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use crate::error::{Error, Result};
 /// |---|---|---|---|
 /// | `connect_timeout` | `fl.connect_timeout_ms` | 5 s | 1 ms to 1 h |
 /// | `request_timeout` | `fl.request_timeout_ms` | 2 s; 10 s on MongoDB | 1 ms to 1 h |
-/// | `prefix` (Redis) | `fl.prefix` | `fencelock:` | no NUL; no braces or one cluster hash tag |
+/// | `prefix` (Redis, `memory:`) | `fl.prefix` | `fencelock:` | no NUL; no braces or one cluster hash tag |
 /// | `collection` (MongoDB) | `fl.collection` | `fencelock.locks` | `database.collection` |
 /// | `root` (ZooKeeper) | `fl.root` | `/fencelock` | an absolute path, below the URL's chroot |
 /// | `node_layout` (ZooKeeper) | `fl.node_layout` | `curator` | `curator`, `kazoo`, `curator-rw`, `kazoo-rw`, `plain` |
@@ -28,8 +29,11 @@ use crate::error::{Error, Result};
 /// | `sentinel_user`, `sentinel_password` (Redis) | `fl.sentinel_user`, `fl.sentinel_password` | none | |
 /// | `lazy` | `fl.lazy` | `false` | `true`, `false` |
 ///
-/// A prefix, collection or root can't have a control character, an invisible mark, a `#` after
+/// A prefix, collection or root can't have a control character, an invisible mark, a `${`, a `#` after
 /// whitespace, or whitespace or a quote at one end, unless you percent-encode it in the URL.
+///
+/// Unless you set `prefix` and `collection` here, they come from the environment variables
+/// `FENCELOCK_PREFIX` and `FENCELOCK_COLLECTION`, if those are set.
 #[derive(Clone, Debug, Default)]
 pub struct ClientOptions {
     pub(crate) connect_timeout: Option<Duration>,
@@ -46,6 +50,8 @@ pub struct ClientOptions {
     pub(crate) sentinel: Credentials,
     pub(crate) lazy: Option<bool>,
     pub(crate) language: Option<&'static str>,
+    /// `None` stands for the environment of the process.
+    pub(crate) variables: Option<HashMap<String, String>>,
 }
 
 /// The naming scheme for lock nodes in ZooKeeper, which determines which other libraries' locks are
@@ -103,6 +109,8 @@ impl ClientOptions {
 
     /// Sets how long to wait for a reply, which limits calls such as `try_acquire`. Calls with a
     /// longer timeout resend their request, but still accept a late reply.
+    ///
+    /// Once you set it, it also limits [the attempt of a job](crate::LockOptions::min_hold).
     #[must_use]
     pub fn request_timeout(mut self, timeout: Duration) -> Self {
         self.request_timeout = Some(timeout);
@@ -110,6 +118,8 @@ impl ClientOptions {
     }
 
     /// Sets the prefix of a lock's key (Redis). With an empty prefix, the key is the lock's name.
+    ///
+    /// On `memory:`, each prefix has its own locks too.
     #[must_use]
     pub fn prefix(mut self, prefix: impl Into<String>) -> Self {
         self.prefix = Some(prefix.into());
@@ -254,6 +264,14 @@ impl ClientOptions {
         self
     }
 
+    /// Replaces the environment of the process, for a host that has its own. Only bindings call it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn variables(mut self, variables: HashMap<String, String>) -> Self {
+        self.variables = Some(variables);
+        self
+    }
+
     /// Fills in the unset options from `url`.
     pub(crate) fn or(self, url: ClientOptions) -> Self {
         let login = self.login.without_empty();
@@ -273,6 +291,7 @@ impl ClientOptions {
             sentinel: self.sentinel.or(url.sentinel),
             lazy: self.lazy.or(url.lazy),
             language: self.language.or(url.language),
+            variables: self.variables,
         }
     }
 }

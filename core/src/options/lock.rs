@@ -10,6 +10,7 @@ use crate::diagnostics::ADVICE;
 use crate::error::{Error, Result};
 use crate::protocol::lease::Limits;
 use crate::protocol::messages::NO_LIMIT;
+use crate::protocol::timeouts::job_wait;
 
 /// A renewed lease needs no long ttl, so a longer one is probably meant in milliseconds.
 const LONGEST_USUAL_TTL: Duration = Duration::from_secs(3600);
@@ -41,6 +42,9 @@ pub struct LockOptions {
     pub(crate) fair: bool,
     pub(crate) metadata: Option<Arc<str>>,
     pub(crate) group: Option<Arc<str>>,
+    pub(crate) is_job: bool,
+    /// The time for which a job waits for its answer, or zero. [`Self::validate`] sets it.
+    pub(crate) job_wait: Duration,
 }
 
 impl Default for LockOptions {
@@ -56,6 +60,8 @@ impl Default for LockOptions {
             fair: false,
             metadata: None,
             group: None,
+            is_job: false,
+            job_wait: Duration::ZERO,
         }
     }
 }
@@ -112,6 +118,10 @@ impl LockOptions {
     /// If you release the lease before that time is over, the call returns at once, but the lock
     /// stays unavailable (in *cooldown*) for the remainder. A short job therefore runs only once,
     /// even if all your servers start it at the same time.
+    ///
+    /// So that a stall of the server doesn't drop the job, a single attempt waits for its answer
+    /// for as long as `min_hold`, but for at least 5 s and at most 30 s. If you have set
+    /// [`request_timeout`](crate::ClientOptions::request_timeout), that limit applies instead.
     ///
     /// If the holder crashes, there is no cooldown.
     #[must_use]
@@ -175,6 +185,15 @@ impl LockOptions {
         self
     }
 
+    /// Marks the lock of a job that is skipped if the lock is busy, so that it waits for its answer
+    /// even without [`min_hold`](Self::min_hold). Only bindings call it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn job(mut self) -> Self {
+        self.is_job = true;
+        self
+    }
+
     /// Validates these lock options against their allowed ranges and the client's settings.
     pub(crate) fn validate(mut self, settings: &Settings) -> Result<Self> {
         LOCK.check_numbers(&self)?;
@@ -189,6 +208,9 @@ impl LockOptions {
         }
         // Decided here, because a lock with several names changes its options while it acquires.
         self.fair |= !self.can_take_turns(settings);
+        if (self.is_job || !self.min_hold.is_zero()) && !settings.has_request_timeout {
+            self.job_wait = job_wait(self.min_hold);
+        }
         self.warn_once_about_long_ttl();
         Ok(self)
     }

@@ -66,6 +66,17 @@ pub const CLIENT: Table<ClientOptions> = Table(&[
     ("sentinel_password", Text(LOGINS, |o| text(o.sentinel.password.as_ref()), ClientOptions::sentinel_password)),
 ]);
 
+/// The options that only tune, each with the schemes on which it can't matter. Everywhere else, an
+/// option is applied or rejected.
+pub const ONLY_TUNES: &[(&str, &[&str])] = &[
+    // These backends have no server to wait for.
+    ("connect_timeout", &["memory:", "file:"]),
+    ("request_timeout", &["memory:", "file:"]),
+    ("lazy", &["memory:", "file:"]),
+    // Their locks are always fair.
+    ("fair", &["memory:", "file:"]),
+];
+
 fn text<T: AsRef<OsStr> + ?Sized>(value: Option<&T>) -> Option<&OsStr> {
     value.map(AsRef::as_ref)
 }

@@ -11,7 +11,7 @@ pub(crate) mod owner;
 pub(crate) mod replicas;
 pub(crate) mod runs;
 pub(crate) mod table;
-mod timeouts;
+pub(crate) mod timeouts;
 pub(crate) mod timing;
 pub(crate) mod turn;
 pub(crate) mod waiter;

@@ -5,13 +5,16 @@
 //! - **Slow is not busy.** `Timeout` needs a reply that shows another holder or waiter. So the
 //!   first attempt always gets a whole request timeout. `try_acquire` is an acquire with a timeout
 //!   of zero.
+//! - **A job waits for its answer**, for the time of [`job_wait`]. If all its instances gave up in a
+//!   stall, none would run it.
 //! - **A pause for safety is no outage.** After a restart or failover of Redis, the first attempt gets
 //!   [`MAX_PAUSE`] more, so that `try_acquire` still has its answer. So does a later outage.
 //! - **A wait in the client is no outage.** Each reply to a call ahead starts that request timeout
 //!   again.
 //! - **A wait for room has a limit**, or the backlog of a slow server would only grow. The limit is
 //!   the caller's timeout, or [`MAX_TRY_WAIT`] for a try, but at least one request timeout.
-//! - A client that has never connected gives up after its connect timeout.
+//! - A client that has never connected gives up after its connect timeout, unless a job has
+//!   found its server silent.
 
 use std::time::Duration;
 
@@ -26,6 +29,16 @@ use crate::protocol::waiter::WaitConfig;
 const MAX_TRY_WAIT: Duration = Duration::from_secs(30);
 /// The longest time for which a healthy Redis holds grants back.
 const MAX_PAUSE: Duration = Duration::from_secs(3);
+/// The least time for which a job waits for its answer, however short its `min_hold` is.
+const MIN_JOB_WAIT: Duration = Duration::from_secs(5);
+
+/// Returns the time for which a job waits for its first reply.
+///
+/// The server may only be silent for this instance. After `min_hold`, the cooldown of another
+/// instance's run could be over, and a grant would repeat the job.
+pub(crate) fn job_wait(min_hold: Duration) -> Duration {
+    if min_hold.is_zero() { RETRY_TIME } else { min_hold.clamp(MIN_JOB_WAIT, RETRY_TIME) }
+}
 
 /// The state of one acquire's timeouts.
 pub(crate) struct Timeouts {
@@ -85,6 +98,8 @@ impl Timeouts {
             self.outage.as_ref().map_or((now, false), |it| (it.start, it.is_recovering));
         let is_recovering = was_recovering || last_error.is_recovering();
         self.has_met_pause |= last_error.pause().is_some();
+        self.config.has_connected |=
+            last_error.is_missing_reply() && !self.config.job_wait.is_zero();
         self.outage = Some(Outage { start, is_recovering, last_error });
     }
 
@@ -125,7 +140,7 @@ impl Timeouts {
 
     /// Returns the instant at which the acquire gives up, unless a reply arrives first.
     pub(super) fn end(&self) -> Instant {
-        let WaitConfig { timeout, connect_timeout, request_timeout, .. } = self.config;
+        let WaitConfig { timeout, connect_timeout, request_timeout, job_wait, .. } = self.config;
         let is_recovering = self.outage.as_ref().is_some_and(|outage| outage.is_recovering);
         let outage_start = self.unanswered_since.or(self.outage.as_ref().map(|it| it.start));
         let pause = if self.has_met_pause { MAX_PAUSE } else { Duration::ZERO };
@@ -136,6 +151,7 @@ impl Timeouts {
             _ => self.caller_deadline(),
         };
         let Some(since) = self.unanswered_since else { return end };
+        let end = end.max(since.plus(job_wait));
         let since = since.plus(pause);
         let end = end.max(since.plus(request_timeout));
         if self.config.has_connected || is_recovering {

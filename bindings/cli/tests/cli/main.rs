@@ -9,6 +9,7 @@ mod admin;
 mod doctor;
 mod exclusion;
 mod flock;
+mod jobs;
 mod leftovers;
 mod loss;
 mod messages;

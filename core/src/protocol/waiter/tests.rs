@@ -5,6 +5,7 @@ use crate::error::ErrorKind;
 use crate::protocol::timing::Validity;
 
 mod edge_cases;
+mod jobs;
 mod pauses;
 mod room;
 mod slow_server;
@@ -32,6 +33,7 @@ fn config(timeout: Option<Duration>) -> WaitConfig {
         connect_timeout: ms(5_000),
         request_timeout: ms(2_000),
         retry_interval: ms(2_000),
+        job_wait: Duration::ZERO,
     }
 }
 

@@ -17,6 +17,11 @@ public final class Internals {
         return (Duration) options.values.get("timeout");
     }
 
+    /** Returns the options of a job that is skipped if its lock is taken, and so outwaits a stalled server. */
+    public static LockOptions forJob(LockOptions options) {
+        return options.with("job", true);
+    }
+
     /** Returns true for a reader. */
     public static boolean isShared(LockOptions options) {
         return options.shared;

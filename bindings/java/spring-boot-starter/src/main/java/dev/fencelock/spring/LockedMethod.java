@@ -1,6 +1,7 @@
 package dev.fencelock.spring;
 
 import dev.fencelock.FencelockException;
+import dev.fencelock.Internals;
 import dev.fencelock.InvalidArgumentException;
 import dev.fencelock.LockOptions;
 import dev.fencelock.spring.autoconfigure.FencelockProperties;
@@ -155,6 +156,9 @@ final class LockedMethod {
                 .fair(locked.fair());
         if (names.size() == 1 && isOwnGroup(names.getFirst())) {
             options = options.group(names.getFirst().pattern());
+        }
+        if (locked.skipIfLocked()) {
+            options = Internals.forJob(options);
         }
         if (locked.shared()) {
             options = options.shared();
