@@ -32,11 +32,15 @@ pub(super) struct WatchList {
 struct State {
     names: BTreeMap<Name, WatchedName>,
     schedule: BTreeSet<(Instant, Name)>,
+    /// The names with a new lease. The first read of a lease is outside the rate limit.
+    new: BTreeSet<Name>,
 }
 
 struct WatchedName {
     leases: BTreeMap<OwnerId, Renewal>,
-    /// The instant of the next read, or `NEVER`.
+    /// The leases that the next read must cover.
+    unread: BTreeSet<OwnerId>,
+    /// The instant of the next read of all leases, or `NEVER`.
     due: Instant,
     /// The time between two reads after a burst.
     cost: Duration,
@@ -53,29 +57,31 @@ impl Drop for Listed {
         let mut state = list.state();
         let Some(watched) = state.names.get_mut(name) else { return };
         watched.leases.remove(owner);
+        watched.unread.remove(owner);
         if watched.leases.is_empty() {
             let due = watched.due;
             state.names.remove(name);
+            state.new.remove(name);
             state.schedule.remove(&(due, name.clone()));
         }
     }
 }
 
 impl WatchList {
-    /// Adds a lease and schedules a read, because the server may already have dropped that lease.
+    /// Adds a lease and schedules a read of it alone, because the server may already have dropped it.
     pub(super) fn add(self: &Arc<Self>, lease: Renewal) -> Watch {
         let (name, owner, now) = (lease.waiter.name.clone(), lease.waiter.owner, Instant::now());
         let mut state = self.state();
         let watched = state.names.entry(name.clone()).or_insert_with(|| WatchedName {
             leases: BTreeMap::new(),
+            unread: BTreeSet::new(),
             due: Instant::NEVER,
             cost: lease.ttl / READS_PER_TTL,
             refilled_at: now,
         });
         watched.leases.insert(owner, lease);
-        watched.refilled_at =
-            watched.refilled_at.min(now.plus(watched.cost * (READS_PER_BURST - 1)));
-        state.schedule_read(&name, now);
+        watched.unread.insert(owner);
+        state.new.insert(name.clone());
         self.changed.notify_one();
         Box::new(Listed(self.clone(), name, owner))
     }
@@ -94,16 +100,29 @@ impl WatchList {
         self.state().names.is_empty()
     }
 
+    pub(super) fn contains(&self, name: &Name) -> bool {
+        self.state().names.contains_key(name)
+    }
+
     /// Returns the watched leases of a name.
     pub(super) fn leases(&self, name: &Name) -> Vec<Renewal> {
         let state = self.state();
         state.names.get(name).into_iter().flat_map(|it| it.leases.values().cloned()).collect()
     }
 
+    /// Returns the leases that a read of this name must cover, and true if it has no others.
+    pub(super) fn take_unread(&self, name: &Name) -> (Vec<Renewal>, bool) {
+        let mut state = self.state();
+        let Some(watched) = state.names.get_mut(name) else { return (Vec::new(), true) };
+        let unread = std::mem::take(&mut watched.unread);
+        let leases = unread.iter().filter_map(|owner| watched.leases.get(owner).cloned());
+        (leases.collect(), unread.len() == watched.leases.len())
+    }
+
     /// Waits for the next names to read. Only one task may wait.
     pub(super) async fn next_reads(&self) -> Vec<Name> {
         loop {
-            let first = self.state().schedule.first().map(|(due, _)| Instant::now().until(*due));
+            let first = self.state().time_to_next_read(Instant::now());
             match first {
                 None => self.changed.notified().await,
                 Some(Duration::ZERO) => break,
@@ -121,6 +140,11 @@ impl WatchList {
 }
 
 impl State {
+    fn time_to_next_read(&self, now: Instant) -> Option<Duration> {
+        let new = self.new.first().map(|_| Duration::ZERO);
+        new.or_else(|| self.schedule.first().map(|(due, _)| now.until(*due)))
+    }
+
     fn schedule_read(&mut self, name: &Name, now: Instant) {
         let Some(watched) = self.names.get_mut(name) else { return };
         let due = watched.refilled_at.minus(watched.cost * (READS_PER_BURST - 1)).max(now);
@@ -131,15 +155,16 @@ impl State {
     }
 
     fn take_due_reads(&mut self, now: Instant) -> Vec<Name> {
-        let mut names = Vec::new();
+        let mut names = std::mem::take(&mut self.new);
         while self.schedule.first().is_some_and(|(due, _)| *due <= now)
             && let Some((_, name)) = self.schedule.pop_first()
             && let Some(watched) = self.names.get_mut(&name)
         {
             watched.due = Instant::NEVER;
             watched.refilled_at = watched.refilled_at.max(now).plus(watched.cost);
-            names.push(name);
+            watched.unread = watched.leases.keys().copied().collect();
+            names.insert(name);
         }
-        names
+        Vec::from_iter(names)
     }
 }

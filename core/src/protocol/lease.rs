@@ -199,6 +199,7 @@ pub(crate) struct LeaseMachine {
     /// The instant of the next [`Event::Timer`].
     pub(crate) due: Instant,
     requests_sent: u32,
+    lacks_reply: bool,
     check: Option<PendingCheck>,
     /// True if the lease needs one renewal although it has no automatic ones, because the wait for
     /// further names has used up part of its ttl.
@@ -235,6 +236,7 @@ impl LeaseMachine {
             deadline: Deadline::new(grant.deadline, fixed, limits, now),
             due: Instant::NEVER,
             requests_sent: 0,
+            lacks_reply: false,
             check: None,
             needs_refill: false,
             needs_restore: false,
@@ -442,6 +444,8 @@ impl LeaseMachine {
             (Purpose::Check, Renewal { ttl, is_confirmation: true, ..renewal })
         };
         let purpose = if self.needs_restore { Purpose::Restore } else { purpose };
+        let is_urgent = std::mem::replace(&mut self.lacks_reply, true) || self.check.is_some();
+        let renewal = Renewal { is_urgent, ..renewal };
         self.requests_sent = self.requests_sent.wrapping_add(1);
         // If no reply arrives, a stalled server still gets another request before the deadline.
         self.retry_within(timeout, now);
@@ -472,6 +476,7 @@ impl LeaseMachine {
             }
             _ => {}
         }
+        self.lacks_reply = false;
         self.check.take_if(|check| check.since <= request.sent);
         let has_hint = self.check.as_mut().map(|check| std::mem::take(&mut check.has_hint));
         let due = match has_hint {

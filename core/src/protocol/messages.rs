@@ -110,12 +110,14 @@ pub(crate) struct Renewal {
     pub(crate) ttl: Duration,
     /// True if the client only asks whether the grant exists, and won't move its deadline.
     pub(crate) is_confirmation: bool,
+    /// True if the lease's last request had no success, or the server may have dropped the lease.
+    pub(crate) is_urgent: bool,
 }
 
 impl Renewal {
     /// Creates a renewal with the lease's original ttl.
     pub(crate) fn new(waiter: Arc<LockRequest>, token: Token) -> Self {
-        Renewal { ttl: waiter.ttl, waiter, token, is_confirmation: false }
+        Renewal { ttl: waiter.ttl, waiter, token, is_confirmation: false, is_urgent: false }
     }
 }
 

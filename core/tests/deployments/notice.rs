@@ -1,7 +1,7 @@
 //! A holder finds out at once that the server has dropped its lease. `--nocapture` shows the times.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use fencelock::{Client, Lease, LockOptions};
@@ -87,6 +87,22 @@ async fn hold(client: &Client, name: &str, options: LockOptions) -> Lease {
     let lease = client.lock_with(name, options.ttl(TTL)).unwrap().acquire().await.unwrap();
     sleep(LONG).await;
     lease
+}
+
+/// Returns a proxy, and the number of leases that its clients have read in order to track them.
+fn count_reads(server: &RedisServer) -> (CommandProxy, Arc<AtomicUsize>) {
+    let reads = Arc::new(AtomicUsize::new(0));
+    let counter = reads.clone();
+    let proxy = CommandProxy::to(server.port(), move |words| {
+        let count = match words[0].as_str() {
+            "GET" | "ZSCORE" => 1,
+            "EVAL" if words[1].contains("those owner values") => words.len() - 5,
+            _ => 0,
+        };
+        counter.fetch_add(count, Ordering::Relaxed);
+        Some(words)
+    });
+    (proxy, reads)
 }
 
 fn tracking_connections(clients: &str) -> usize {
@@ -179,39 +195,93 @@ async fn g2_a_forced_release_reaches_a_reader_of_a_busy_lock_that_reads_rarely()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn many_long_leases_share_one_connection_and_cost_one_read_for_each_renewal() {
+async fn many_long_leases_share_one_connection_and_their_renewals_cost_no_read() {
+    for options in [LockOptions::new(), LockOptions::new().shared()] {
+        let server = RedisServer::start();
+        let (proxy, reads) = count_reads(&server);
+        let client = Client::connect(&proxy.url()).await.unwrap();
+        let mut leases = Vec::new();
+        for number in 0..200 {
+            let lock = client.lock_with(&number.to_string(), options.clone().ttl(TTL)).unwrap();
+            leases.push(lock.acquire().await.unwrap());
+        }
+        wait_until("the first reads", || async { reads.load(Ordering::Relaxed) >= 200 }).await;
+        // A failed try doesn't change the key.
+        let rival = lock(&Client::connect(&server.url()).await.unwrap(), "0", TTL);
+        assert!(rival.try_acquire().await.is_err());
+        for lease in leases.iter().cycle().take(600) {
+            lease.renew().await.unwrap();
+        }
+        sleep(LONG).await;
+        assert_eq!(reads.load(Ordering::Relaxed), 200);
+        assert_eq!(tracking_connections(&server.query::<String>(&["CLIENT", "LIST"])), 1);
+
+        // A short lease leaves no key in the server's table.
+        let tracked_keys = || {
+            let info = server.query::<String>(&["INFO", "stats"]);
+            info.lines().find(|line| line.starts_with("tracking_total_keys")).unwrap().to_owned()
+        };
+        let before = tracked_keys();
+        for number in 0..20 {
+            let lock = lock(&client, &format!("short-{number}"), TTL);
+            lock.acquire().await.unwrap().release().await.unwrap();
+        }
+        assert_eq!(tracked_keys(), before);
+
+        server.query::<()>(&["DEL", "fencelock:199"]);
+        expect_soon("the notice", leases.pop().unwrap().lost()).await;
+        for lease in leases {
+            lease.release().await.unwrap();
+        }
+        client.close().await;
+        wait_until("the end of the connection", || async {
+            tracking_connections(&server.query::<String>(&["CLIENT", "LIST"])) == 0
+        })
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_reader_only_reads_its_own_lease() {
     let server = RedisServer::start();
-    let reads = Arc::new(AtomicUsize::new(0));
-    let counter = reads.clone();
+    let (proxy, reads) = count_reads(&server);
+    let client = Client::connect(&proxy.url()).await.unwrap();
+    // With this ttl, the rate limit allows no more than one burst during the test.
+    let options = LockOptions::new().shared().ttl(TTL * 100);
+    let (reader, mut leases) = (client.lock_with("a", options).unwrap(), Vec::new());
+    for _ in 0..60 {
+        leases.push(reader.acquire().await.unwrap());
+        sleep(ms(20)).await;
+    }
+    wait_until("the first reads", || async { reads.load(Ordering::Relaxed) >= 60 }).await;
+    sleep(LONG).await;
+    let reads = reads.load(Ordering::Relaxed);
+    assert!(reads <= 60 + 4 * 60, "{reads} leases were read");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g2_a_lease_outlasts_the_silence_of_the_connection_that_tracks_it() {
+    let server = RedisServer::start();
+    let (trackers, is_silent) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicBool::new(false)));
+    let (count, silence) = (trackers.clone(), is_silent.clone());
     let proxy = CommandProxy::to(server.port(), move |words| {
-        counter.fetch_add(usize::from(words[0] == "GET"), Ordering::Relaxed);
-        Some(words)
+        count.fetch_add(usize::from(words[0] == "HELLO"), Ordering::Relaxed);
+        // A command that blocks for good silences the connection of the next renewal.
+        let is_renewal = words[0].starts_with("EVAL") && words[2] == "2";
+        let blocks = is_renewal && silence.swap(false, Ordering::Relaxed);
+        Some(if blocks { ["BLPOP", "nothing", "0"].map(str::to_owned).into() } else { words })
     });
     let client = Client::connect(&proxy.url()).await.unwrap();
-    let mut leases = Vec::new();
-    for number in 0..200 {
-        leases.push(lock(&client, &number.to_string(), TTL).acquire().await.unwrap());
-    }
-    wait_until("the first reads", || async { reads.load(Ordering::Relaxed) >= 200 }).await;
-    sleep(LONG).await;
-    // A waiter and a failed try don't change the key.
-    let rival = lock(&Client::connect(&server.url()).await.unwrap(), "0", TTL);
-    assert!(rival.try_acquire().await.is_err() && rival.acquire_timeout(ms(50)).await.is_err());
-    for lease in &leases {
-        lease.renew().await.unwrap();
-    }
-    wait_until("the second reads", || async { reads.load(Ordering::Relaxed) >= 400 }).await;
-    assert_eq!(tracking_connections(&server.query::<String>(&["CLIENT", "LIST"])), 1);
-    for lease in &leases {
-        lease.release().await.unwrap();
-    }
-    sleep(LONG).await;
-    assert_eq!(reads.load(Ordering::Relaxed), 400);
-    client.close().await;
-    wait_until("the end of the connection", || async {
-        tracking_connections(&server.query::<String>(&["CLIENT", "LIST"])) == 0
-    })
-    .await;
+    let lease = lock(&client, "a", ms(9_000)).acquire().await.unwrap();
+    let mut stats = server.connection().await.unwrap();
+    let has_tracker =
+        || server.query::<String>(&["INFO", "stats"]).contains("tracking_total_keys:1");
+    wait_until("the first read", || async { has_tracker() }).await;
+    let before = calls(&mut stats, &["pexpire"]).await.unwrap();
+    is_silent.store(true, Ordering::Relaxed);
+    wait_until("another connection", || async { trackers.load(Ordering::Relaxed) > 1 }).await;
+    assert!(lease.is_held() && calls(&mut stats, &["pexpire"]).await.unwrap() > before);
+    lease.release().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -370,13 +370,24 @@ fn execute(
     node.remove_expired_keys();
     world.record(&node.redis, request);
     let write_count = node.redis.write_count;
+    let before = node.tracking.is_enabled(connection).then(|| node.redis.data.clone());
+    node.redis.reads = before.is_some().then(Default::default);
     let mut reply = node.redis.execute(request);
-    node.report_changes(world.plan.hints);
-    let is_tracked = !matches!(reply, Frame::Error(_))
-        && node.tracking.track(connection, request, &node.redis.data);
-    if is_tracked && world.plan.hints == Hints::Unreliable && chance(0.3) {
-        reply = Frame::Nil;
+    if let Some((before, reads)) = before.zip(node.redis.reads.take()) {
+        // The expiries until now aren't this request's changes.
+        node.tracking.report_changes(&before, world.plan.hints);
+        node.tracking.track(connection, reads, &before, &node.redis.data);
+        let is_read = matches!(&*request[0], "GET" | "ZSCORE")
+            || request[0] == "EVAL" && request[1].contains("those owner values");
+        if is_read
+            && !matches!(reply, Frame::Error(_))
+            && world.plan.hints == Hints::Unreliable
+            && chance(0.3)
+        {
+            reply = Frame::Nil;
+        }
     }
+    node.report_changes(world.plan.hints);
     if matches!(&reply, Frame::Array(reply) if reply.first() == Some(&text("granted"))) {
         node.lost_states.clear();
     }

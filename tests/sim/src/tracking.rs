@@ -18,14 +18,14 @@ pub(crate) enum Hints {
 }
 
 /// The keys that a connection has read, with their states at that time.
-type TrackedKeys = BTreeMap<String, Option<Arc<Entry>>>;
+pub(crate) type TrackedKeys = BTreeMap<String, Option<Arc<Entry>>>;
 
 /// The connections of one server that track keys.
 #[derive(Default)]
 pub(crate) struct Tracking(Vec<(Pipe, TrackedKeys)>);
 
 impl Tracking {
-    /// Replies to `CLIENT TRACKING ON`.
+    /// Replies to `CLIENT TRACKING ON NOLOOP`.
     pub(crate) fn enable(&mut self, connection: &Pipe, hints: Hints) -> Frame {
         if hints == Hints::Rejected {
             let text = "NOPERM this user has no permissions to run the 'client|tracking' command";
@@ -40,14 +40,18 @@ impl Tracking {
         self.0.iter().any(|(pipe, _)| pipe == connection)
     }
 
-    /// Tracks the keys of a read, if its connection wants that. Returns true if it does.
-    pub(crate) fn track(&mut self, connection: &Pipe, request: &[String], data: &Data) -> bool {
-        let Some((_, tracked)) = self.0.iter_mut().find(|it| it.0 == *connection) else {
-            return false;
-        };
-        let keys = if request[0] == "EVAL" { &request[3..5] } else { &request[1..] };
-        tracked.extend(keys.iter().map(|key| (key.clone(), data.get(&**key).cloned())));
-        true
+    /// Tracks the keys that a request has read. The keys that it has changed since are forgotten
+    /// without a message.
+    pub(crate) fn track(
+        &mut self,
+        connection: &Pipe,
+        reads: TrackedKeys,
+        before: &Data,
+        data: &Data,
+    ) {
+        let Some((_, tracked)) = self.0.iter_mut().find(|it| it.0 == *connection) else { return };
+        tracked.retain(|key, _| data.get(&**key) == before.get(&**key));
+        tracked.extend(reads.into_iter().filter(|(key, entry)| data.get(&**key) == entry.as_ref()));
     }
 
     /// Reports each tracked key that has changed, and then forgets it.

@@ -69,8 +69,12 @@ impl RedisInner {
 
     /// Returns the script call that lists the commands which a server rejects.
     pub(super) fn permission_test(&self, slot: Option<u16>) -> Cmd {
+        self.permission_test_on(&self.prefix.permission_test_key(slot))
+    }
+
+    fn permission_test_on(&self, key: &str) -> Cmd {
         let mut call = scripts::CHECK_PERMISSIONS.call(1);
-        call.arg(self.prefix.permission_test_key(slot)).arg(self.prefix.channel(self.client));
+        call.arg(key).arg(self.prefix.channel(self.client));
         scripts::CHECK_PERMISSIONS.to_eval_with_source(&call)
     }
 
@@ -107,7 +111,15 @@ impl RedisInner {
         let primary = run.and_then(|run| {
             self.runs.record(&connection, key.as_bytes(), Answer::parse(&run), true).ok()
         });
-        let rejections = replies.next().transpose().map_err(translate_error).and_then(|reply| {
+        let tested = match replies.next().transpose() {
+            Err(error) if error.may_be_from_proxy() && slot.is_none() => {
+                let test = |key: &str| self.permission_test_on(key);
+                let spare = self.ask_other_shards(manager, &connection, test).await;
+                spare.map(|(_, reply)| Some(reply)).ok_or(error)
+            }
+            tested => tested,
+        };
+        let rejections = tested.map_err(translate_error).and_then(|reply| {
             let rejections = reply.and_then(|reply| from_redis_value::<Vec<String>>(reply).ok());
             rejections.ok_or_else(|| self.server.unexpected_reply_error("the handshake"))
         });

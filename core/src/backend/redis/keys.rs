@@ -90,6 +90,12 @@ impl Prefix {
         self.server_key("n", slot)
     }
 
+    /// Returns keys that are never written, and that a proxy spreads over its shards. The number
+    /// doesn't come last, because FNV would then give them nearly the same hash.
+    pub(super) fn spare_keys(&self) -> [String; 8] {
+        std::array::from_fn(|number| self.server_key(&format!("n:{number}:spare-key"), None))
+    }
+
     /// Returns a key that belongs to no lock. It hashes to `slot`, unless the prefix has a hash tag.
     fn server_key(&self, kind: &str, slot: Option<u16>) -> String {
         match slot.filter(|_| !self.has_hash_tag()) {

@@ -276,7 +276,9 @@ impl RedisInner {
             _ => self.follows_sentinels().then_some(ReplicaWait::NoFailover),
         };
         let last_runs = Vec::from_iter(leases.iter().map(|it| it.waiter.history.confirmed_by()));
-        let replies = self.send_all(self.runner(&scripts::RENEW, replica_wait), &batch).await;
+        let is_urgent = leases.iter().any(|it| it.is_urgent);
+        let runner = ScriptRunner { is_urgent, ..self.runner(&scripts::RENEW, replica_wait) };
+        let replies = self.send_all(runner, &batch).await;
         let mut undecided = Vec::new();
         let judge = |((lease, last), reply): ((&Renewal, _), Result<ScriptReply, RequestError>)| {
             let reply = reply.map_err(|error| self.translate_write_error(&error))?;
@@ -359,7 +361,7 @@ impl RedisInner {
         script: &'a Script,
         replica_wait: Option<ReplicaWait<'a>>,
     ) -> ScriptRunner<'a> {
-        ScriptRunner { script, replica_wait, holder: Some(self), followers: &[] }
+        ScriptRunner { replica_wait, holder: Some(self), ..ScriptRunner::new(script) }
     }
 
     /// Returns true if the rules of `replicas=auto` under Sentinel apply.

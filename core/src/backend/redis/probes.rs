@@ -176,6 +176,7 @@ impl Server {
             connection.send_probe(&cmd("PING")).await?;
             return Ok(());
         };
+        let key = known.spare_key.as_ref().unwrap_or(&key);
         let reply = connection.send_probe(&Runs::plain_question(key.as_bytes())).await?;
         if Answer::parse(&reply).is_none_or(|answer| answer.name != known.name) {
             self.find_run(connection).await?;

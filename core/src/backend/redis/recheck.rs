@@ -11,7 +11,7 @@ use redis::{Pipeline, Value, from_redis_value, pipe};
 
 use super::replies::is_not_primary;
 use super::runs::Answer;
-use super::tracking::TrackingInner;
+use super::tracking::{TrackingInner, tracking_command};
 use super::transport::connection::Connection;
 use super::transport::manager::ConnectionManager;
 use super::{RedisInner, Route};
@@ -140,7 +140,7 @@ impl Checker<'_> {
             }
             Check::Tracking => {
                 let mut commands = pipe();
-                commands.cmd("HELLO").arg(3).cmd("CLIENT").arg("TRACKING").arg("ON");
+                commands.cmd("HELLO").arg(3).add_command(tracking_command());
                 let replies = self.send_optional(manager, &main, &commands).await?;
                 Some(matches!(replies[..], [Value::Map(_), Value::Okay]))
             }

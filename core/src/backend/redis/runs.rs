@@ -48,6 +48,7 @@ pub(super) struct Primary {
     /// True if the server evicts only keys with an expiry, according to its newest answer.
     needs_deadlines: AtomicBool,
     replicas: Mutex<ReplicaWatch>,
+    pub(super) has_replaced_tracking: AtomicBool,
 }
 
 impl Primary {
@@ -75,6 +76,8 @@ pub(super) struct Answer {
     lacks_replicas: bool,
     needs_deadlines: bool,
     pub(super) port: u16,
+    /// The key that was asked, if the shard of the run key was down.
+    pub(super) spare_key: Option<String>,
 }
 
 impl Answer {
@@ -83,7 +86,7 @@ impl Answer {
         let (name, start, age, lacks_replicas, needs_deadlines, port) =
             from_redis_value_ref(reply).ok()?;
         let age = Duration::from_micros(age);
-        Some(Answer { name, start, age, lacks_replicas, needs_deadlines, port })
+        Some(Answer { name, start, age, lacks_replicas, needs_deadlines, port, spare_key: None })
     }
 }
 
@@ -147,10 +150,10 @@ impl Runs {
             Some(answer) if is_new && answer.lacks_replicas => {
                 return Err(RequestError::TooFewReplicas);
             }
-            Some(answer) if is_handshake || known.is_empty() => {
+            Some(answer @ Answer { spare_key: None, .. }) if is_handshake || known.is_empty() => {
                 Run::new(number, answer.age, Instant::now())
             }
-            // The address may have moved to a server that has run for long.
+            // The address may have moved to a server that has run for long. A spare key has no start.
             Some(answer) => {
                 Run::new(number, answer.age, Instant::now()).with_full_grace(Instant::now())
             }
@@ -232,7 +235,17 @@ impl RedisInner {
         if let Route::Single(_) = self.route {
             // Behind a proxy with several servers, different keys would look like different runs.
             let run_key = self.prefix.run_key(None);
-            let answer = ask(self.runs.question(&run_key, false), false).await?;
+            let answer = match ask(self.runs.question(&run_key, false), false).await {
+                Err(error) if error.may_be_from_proxy() && connection.primary().is_none() => {
+                    let question = |key: &str| {
+                        scripts::RUN.to_eval_with_source(&Runs::plain_question(key.as_bytes()))
+                    };
+                    let spare = self.ask_other_shards(manager, connection, question).await;
+                    let (key, reply) = spare.ok_or(error)?;
+                    Answer::parse(&reply).map(|answer| Answer { spare_key: Some(key), ..answer })
+                }
+                answer => answer?,
+            };
             return self.runs.record(connection, run_key.as_bytes(), answer, false);
         }
         let question = scripts::RUN.to_eval_with_source(&Runs::plain_question(key));
@@ -246,6 +259,20 @@ impl RedisInner {
             answer = ask(question, false).await.unwrap_or(answer);
         }
         self.runs.record(connection, key, answer, false)
+    }
+
+    /// Repeats a question with several keys, because a proxy may have failed it for one dead shard.
+    /// Returns the first reply that isn't an error, with its key.
+    pub(super) async fn ask_other_shards(
+        &self,
+        manager: &ConnectionManager,
+        connection: &Connection,
+        question: impl Fn(&str) -> Cmd,
+    ) -> Option<(String, Value)> {
+        let (keys, mut commands) = (self.prefix.spare_keys(), redis::pipe());
+        keys.iter().for_each(|key| _ = commands.add_command(question(key)));
+        let replies = manager.send_all_on(connection, &commands).await.ok()?;
+        keys.into_iter().zip(replies).find_map(|(key, reply)| Some((key, reply.ok()?)))
     }
 }
 

@@ -82,11 +82,13 @@ pub(super) struct ScriptRunner<'a> {
     pub(crate) holder: Option<&'a RedisInner>,
     /// Further calls that share the pipeline and the [`ReplicaWait`] of a single call.
     pub(crate) followers: &'a [Cmd],
+    /// True if a renewal among the calls [is urgent](crate::protocol::messages::Renewal::is_urgent).
+    pub(crate) is_urgent: bool,
 }
 
 impl<'a> ScriptRunner<'a> {
     pub(crate) fn new(script: &'a Script) -> Self {
-        ScriptRunner { script, replica_wait: None, holder: None, followers: &[] }
+        ScriptRunner { script, replica_wait: None, holder: None, followers: &[], is_urgent: false }
     }
 
     /// Runs one call with EVALSHA, and falls back to EVAL if the server hasn't cached the script.
@@ -169,6 +171,14 @@ impl<'a> ScriptRunner<'a> {
         let mut replies = replies.into_iter().skip(asking.into());
         let value = replies.next().ok_or(RequestError::NoNodeForSlot)??;
         let followers = Vec::from_iter(replies.by_ref().take(self.followers.len()));
+        // A proxy's error doesn't say if Redis has run that call, and so has granted the next ones.
+        let is_unclear = |error: &&RequestError| {
+            !error.is_retryable()
+                && self.holder.is_some_and(|it| it.server.translate_error(error).is_transient())
+        };
+        if let Some(error) = followers.iter().filter_map(|it| it.as_ref().err()).find(is_unclear) {
+            return Err(RequestError::Unconfirmed(Box::new(error.clone())));
+        }
         let followers = followers.into_iter().map_while(Result::ok).collect();
         let endpoint = manager.endpoint();
         let acknowledged = match (self.replica_wait, attempt) {
@@ -254,10 +264,16 @@ impl<'a> ScriptRunner<'a> {
         } else {
             calls
         };
+        let holder = self.holder.filter(|_| self.is(&scripts::RENEW));
+        let tracked = holder.and_then(|redis| redis.tracked.find(&connection, &primary));
+        let send = async |commands: &Pipeline| match &tracked {
+            Some(tracked) => tracked.renew(&manager, &connection, commands, self.is_urgent).await,
+            None => manager.send_and_confirm(&connection, commands).await,
+        };
         let (results, acknowledged) = match self.replica_wait {
             Some(ReplicaWait::NoFailover) => {
                 let (endpoint, started) = (manager.endpoint(), Instant::now());
-                let results = manager.send_and_confirm(&connection, calls).await?;
+                let results = send(calls).await?;
                 (
                     results,
                     primary.judge_failover(endpoint, &connection, Write::Renewal, started).await,
@@ -266,11 +282,11 @@ impl<'a> ScriptRunner<'a> {
             Some(ReplicaWait::Count { replicas, timeout_ms }) => {
                 let mut commands = calls.clone();
                 commands.add_command(wait_command(replicas, timeout_ms));
-                let mut results = manager.send_and_confirm(&connection, &commands).await?;
+                let mut results = send(&commands).await?;
                 let acknowledged = check_replicas_acknowledged(results.pop(), replicas, timeout_ms);
                 (results, acknowledged)
             }
-            _ => (manager.send_and_confirm(&connection, calls).await?, Ok(())),
+            _ => (send(calls).await?, Ok(())),
         };
         let reply = |value| ScriptReply {
             value,

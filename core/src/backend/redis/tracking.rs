@@ -1,21 +1,27 @@
 //! Gives holders a hint when the server drops a long lease, with `CLIENT TRACKING`.
 //!
 //! One more connection to each server reads the keys of such leases. The server reports the next
-//! change of each key once, whatever its cause, and the client then reads that key again.
+//! change of each key once, and the client then reads that key again. The client's own renewals
+//! [don't count](super::tracked_connection) as changes.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use redis::{Cmd, ConnectionAddr, Msg, PushKind, Value, cmd};
+use redis::{
+    Cmd, ConnectionAddr, Msg, ProtocolVersion, PushInfo, PushKind, RedisConnectionInfo, Value, cmd,
+    from_redis_value_ref, pipe,
+};
 use tokio::sync::{Notify, mpsc};
 
 use super::error::{RequestError, mentions_missing_permission};
 use super::keys::Prefix;
+use super::runs::{Answer, Runs};
 use super::topology::endpoint::Endpoint;
+use super::tracked_connection::{TrackedConnection, TrackedConnections};
+use super::transport::connection::Connection;
 use super::transport::connector::Connector;
-use super::transport::listener::Listener;
 use super::transport::subscription::Message;
 use super::{MAX_BATCH_SIZE, owner_value, replies, scripts};
 use crate::backend::fallback::Fallback;
@@ -50,6 +56,7 @@ enum Task {
 
 pub(super) struct TrackingInner {
     leases: Arc<WatchList>,
+    pub(super) connections: Arc<TrackedConnections>,
     endpoint: Endpoint,
     connector: Connector,
     prefix: Prefix,
@@ -74,6 +81,7 @@ impl Tracking {
         let fallback = Fallback::new("CLIENT TRACKING", Protection::Notice, events.clone());
         let inner = TrackingInner {
             leases,
+            connections: Arc::default(),
             endpoint,
             connector,
             prefix,
@@ -147,20 +155,20 @@ impl TrackingInner {
     async fn serve(self: Arc<Self>, endpoint: Endpoint, mut reads: mpsc::UnboundedReceiver<Name>) {
         let (mut backoff, mut has_worked) = (MIN_BACKOFF, false);
         while let Some(first) = reads.recv().await {
-            let mut tracked = BTreeSet::from([first.clone()]);
+            let tracked = Mutex::new(BTreeSet::from([first.clone()]));
             let opening = async {
                 let address = endpoint.address().await?;
                 Ok::<_, RequestError>((self.open(&address).await?, address))
             };
             match timeout(REPLY_TIMEOUT, opening).await {
-                Ok(Ok((Some(listener), address))) => {
+                Ok(Ok((Some((connection, messages)), address))) => {
                     has_worked = true;
-                    let (tracking, tracked, backoff) = (&*self, &mut tracked, &mut backoff);
-                    let session = Session { tracking, listener, tracked, is_subscribed: false };
+                    let session = Session { tracking: &self, tracked: &tracked };
                     tokio::select! {
                         biased;
                         () = endpoint.wait_until_replaced(&address) => {}
-                        _ = session.run(first, &mut reads, backoff) => {}
+                        () = session.take_messages(messages) => {}
+                        _ = session.run(connection, first, &mut reads, &mut backoff) => {}
                     }
                 }
                 // A restart can look like one rejection.
@@ -172,6 +180,7 @@ impl TrackingInner {
             sleep(backoff).await;
             backoff = (backoff * 2).min(MAX_BACKOFF);
             // Another node may have these names by now.
+            let mut tracked = tracked.into_inner().unwrap_or_else(PoisonError::into_inner);
             tracked.extend(std::iter::from_fn(|| reads.try_recv().ok()));
             tracked.iter().for_each(|name| self.leases.mark_changed(name));
         }
@@ -200,38 +209,60 @@ impl TrackingInner {
     }
 
     /// Opens a connection that tracks keys. Returns `None` if the server rejects that.
-    async fn open(&self, address: &ConnectionAddr) -> Result<Option<Listener>, RequestError> {
-        let mut listener = Listener::open(&self.connector, address).await?;
+    async fn open(
+        &self,
+        address: &ConnectionAddr,
+    ) -> Result<Option<(Arc<Connection>, mpsc::UnboundedReceiver<PushInfo>)>, RequestError> {
+        let (mut socket, settings) =
+            (self.connector.open(address).await?, self.connector.settings());
+        socket.log_in(&settings).await?;
         // A full, busy or absent server fails here, so that a later failure is a rejection.
-        let first = match self.connector.settings().db() {
+        let first = match settings.db() {
             0 => cmd("PING"),
             database => cmd("SELECT").arg(database).clone(),
         };
-        match listener.request(&first).await.map_err(RequestError::from) {
+        match socket.request(&first).await.map_err(RequestError::from) {
             Err(error) if !mentions_missing_permission(&error.text()) => return Err(error),
             _ => {}
         }
-        for command in [cmd("HELLO").arg(3), cmd("CLIENT").arg("TRACKING").arg("ON")] {
-            match listener.request(command).await.map_err(RequestError::from) {
-                Err(error) if error.is_rejection() => return Ok(None),
-                reply => drop(reply?),
+        let (sender, messages) = mpsc::unbounded_channel();
+        let track = async {
+            let resp3 = RedisConnectionInfo::default().set_protocol(ProtocolVersion::RESP3);
+            let start =
+                Connection::start(socket, resp3, Some(sender), address.clone(), &self.connector);
+            let connection = start.await?;
+            connection.send(&tracking_command()).await?.extract_error().map(|_| connection)
+        };
+        match track.await.map_err(RequestError::from) {
+            Err(error) if error.is_rejection() => Ok(None),
+            Err(error) => Err(error),
+            Ok(connection) => {
+                self.is_tracked.store(true, Ordering::Relaxed);
+                Ok(Some((connection, messages)))
             }
         }
-        self.is_tracked.store(true, Ordering::Relaxed);
-        Ok(Some(listener))
     }
 
-    /// Returns the command whose reply has the owner values of these leases, while they are held.
-    fn read_command(&self, name: &Name, leases: &[Renewal]) -> Cmd {
-        if leases.iter().all(|lease| lease.waiter.limit == 1) {
-            return cmd("GET").arg(self.prefix.lock(name)).clone();
+    /// Returns the commands that read the unread leases of a name, each with the leases that it covers.
+    fn take_reads(&self, name: &Name) -> Vec<(Cmd, Vec<Renewal>)> {
+        let ((leases, are_all), keys) = (self.leases.take_unread(name), self.prefix.keys(name));
+        let value = |lease: &Renewal| owner_value::owner_value(&lease.waiter, self.client);
+        let (shared, exclusive): (Vec<_>, Vec<_>) =
+            leases.into_iter().partition(|lease| lease.waiter.limit > 1);
+        let mut reads = Vec::new();
+        if !exclusive.is_empty() {
+            reads.push((cmd("GET").arg(&keys.lock).clone(), exclusive));
         }
-        let (keys, mut call) = (self.prefix.keys(name), scripts::WATCH.call(2));
-        call.arg(&keys.lock).arg(keys.leases());
-        for lease in leases {
-            call.arg(owner_value::owner_value(&lease.waiter, self.client));
+        if are_all && !shared.is_empty() {
+            let mut call = scripts::WATCH.call(2);
+            call.arg(&keys.lock).arg(keys.leases()).arg(Vec::from_iter(shared.iter().map(value)));
+            reads.push((scripts::WATCH.to_eval_with_source(&call), shared));
+        } else {
+            // The reads of the name's older leases cover the lock's own key.
+            let score = |lease| cmd("ZSCORE").arg(keys.leases()).arg(value(lease)).clone();
+            reads.extend(shared.iter().map(|lease| (score(lease), vec![lease.clone()])));
         }
-        scripts::WATCH.to_eval_with_source(&call)
+        reads
     }
 
     /// Gives a hint for each lease that the reply to its read lacks.
@@ -243,6 +274,11 @@ impl TrackingInner {
                 return;
             }
         }
+        if from_redis_value_ref::<f64>(reply).is_ok_and(|score| score > 0.0)
+            && leases.iter().all(|lease| lease.waiter.limit > 1)
+        {
+            return;
+        }
         let values = reply.as_sequence().unwrap_or(std::slice::from_ref(reply));
         let held: BTreeSet<_> = values.iter().filter_map(replies::bytes).collect();
         for lease in leases {
@@ -253,99 +289,126 @@ impl TrackingInner {
     }
 }
 
-/// One connection that tracks keys.
+pub(super) fn tracking_command() -> Cmd {
+    cmd("CLIENT").arg("TRACKING").arg("ON").arg("NOLOOP").clone()
+}
+
+/// The work on one connection that tracks keys.
 struct Session<'a> {
     tracking: &'a TrackingInner,
-    listener: Listener,
     /// The names that must be read again if the connection ends.
-    tracked: &'a mut BTreeSet<Name>,
-    is_subscribed: bool,
+    tracked: &'a Mutex<BTreeSet<Name>>,
 }
 
 impl Session<'_> {
-    /// Reads one batch at a time and takes the server's messages, until the connection ends.
+    /// Reads one batch at a time, until the connection fails or is outdated.
     async fn run(
-        mut self,
+        &self,
+        connection: Arc<Connection>,
         first: Name,
         reads: &mut mpsc::UnboundedReceiver<Name>,
         backoff: &mut Duration,
     ) -> Option<()> {
-        let mut names = vec![first];
-        loop {
-            if !names.is_empty() {
-                timeout(REPLY_TIMEOUT, self.read(&std::mem::take(&mut names))).await.ok()??;
+        let run_name = timeout(REPLY_TIMEOUT, self.run_name(&connection, &first)).await.ok()??;
+        let shared = self.tracking.connections.add(connection, run_name);
+        let (mut names, mut is_subscribed) = (vec![first], false);
+        let read_forever = async {
+            loop {
+                shared.give_way().await;
+                let read = self.read(&shared, std::mem::take(&mut names), &mut is_subscribed);
+                timeout(REPLY_TIMEOUT, read).await.ok()??;
                 *backoff = MIN_BACKOFF;
+                (reads.recv_many(&mut names, MAX_BATCH_SIZE).await > 0).then_some(())?;
+                self.tracked().extend(names.iter().cloned());
             }
-            tokio::select! {
-                biased;
-                value = self.listener.receive() => drop(self.take_message(value.ok()?)),
-                1.. = reads.recv_many(&mut names, MAX_BATCH_SIZE) => {}
-            }
+        };
+        tokio::select! {
+            biased;
+            () = shared.outdated.notified() => None,
+            failure = read_forever => failure,
         }
     }
 
-    async fn read(&mut self, names: &[Name]) -> Option<()> {
-        let TrackingInner { leases: list, prefix, client, .. } = self.tracking;
-        let mut reads = Vec::from_iter(names.iter().map(|name| (name, list.leases(name))));
-        reads.retain(|(_, leases)| !leases.is_empty());
-        self.tracked.extend(reads.iter().map(|(name, _)| Name::clone(name)));
+    /// Asks for the run, with a key of the server that the usual connection has asked.
+    async fn run_name(&self, connection: &Connection, first: &Name) -> Option<Option<String>> {
+        let key = match self.tracking.endpoint {
+            Endpoint::AnyNode(_) => self.tracking.prefix.lock(first),
+            _ => self.tracking.prefix.run_key(None),
+        };
+        let question = scripts::RUN.to_eval_with_source(&Runs::plain_question(key.as_bytes()));
+        Some(Answer::parse(&connection.send(&question).await.ok()?).map(|answer| answer.name))
+    }
+
+    async fn read(
+        &self,
+        TrackedConnection { connection, .. }: &TrackedConnection,
+        names: Vec<Name>,
+        is_subscribed: &mut bool,
+    ) -> Option<()> {
+        let (mut commands, mut reads) = (pipe(), Vec::new());
+        for name in &names {
+            for (command, leases) in self.tracking.take_reads(name) {
+                commands.add_command(command);
+                reads.push((name, leases));
+            }
+            if self.tracking.leases.contains(name) {
+                self.tracked().insert(name.clone());
+            } else {
+                self.tracked().remove(name);
+            }
+        }
         // The rate limit delays the reads of a contended lock, but a forced release sends a message.
         let is_shared = reads.iter().flat_map(|it| &it.1).any(|lease| lease.waiter.limit > 1);
-        if is_shared && !std::mem::replace(&mut self.is_subscribed, true) {
-            let subscribe = cmd("SUBSCRIBE").arg(prefix.channel(*client)).get_packed_command();
-            self.listener.send(&subscribe).await.ok()?;
-            self.next_reply().await?;
+        if is_shared && !std::mem::replace(is_subscribed, true) {
+            let channel = self.tracking.prefix.channel(self.tracking.client);
+            connection.send(cmd("SUBSCRIBE").arg(channel)).await.ok()?;
         }
-        let commands = reads.iter().map(|(name, leases)| self.tracking.read_command(name, leases));
-        let commands = Vec::from_iter(commands.flat_map(|command| command.get_packed_command()));
-        self.listener.send(&commands).await.ok()?;
-        for (name, leases) in reads {
-            let reply = self.next_reply().await?;
+        if reads.is_empty() {
+            return Some(());
+        }
+        for ((name, leases), reply) in reads.iter().zip(connection.send_all(&commands).await.ok()?)
+        {
             // After an error, the server tracks nothing, and the next read may go to another one.
-            match reply {
-                Value::ServerError(_) => self.tracked.remove(name),
-                _ => self.tracked.insert(name.clone()),
-            };
-            self.tracking.judge_reply(name, &leases, &reply);
+            if matches!(reply, Value::ServerError(_)) {
+                self.tracked().remove(*name);
+            }
+            self.tracking.judge_reply(name, leases, &reply);
         }
         Some(())
     }
 
-    async fn next_reply(&mut self) -> Option<Value> {
-        loop {
-            let value = self.listener.receive().await.ok()?;
-            if let Some(reply) = self.take_message(value) {
-                return Some(reply);
+    /// Acts on the server's messages, until the connection ends.
+    async fn take_messages(&self, mut messages: mpsc::UnboundedReceiver<PushInfo>) {
+        let TrackingInner { leases, prefix, events, .. } = self.tracking;
+        while let Some(message) = messages.recv().await {
+            match (&message.kind, message.data.first()) {
+                (PushKind::Invalidate, Some(Value::Array(keys))) => {
+                    let keys = keys.iter().filter_map(replies::bytes);
+                    for name in keys.filter_map(|key| prefix.parse_held_name(key)) {
+                        self.tracked().remove(&name);
+                        leases.mark_changed(&name);
+                    }
+                }
+                // A flush names no keys.
+                (PushKind::Invalidate, _) => {
+                    let names = std::mem::take(&mut *self.tracked());
+                    names.iter().for_each(|name| leases.mark_changed(name));
+                }
+                (PushKind::Message, _) => {
+                    if let Some(message) = Msg::from_push_info(message)
+                        && let Some(Message::Lost(owner)) =
+                            Message::parse(message.get_payload_bytes())
+                    {
+                        events.on_revoked(owner);
+                    }
+                }
+                (PushKind::Disconnection, _) => return,
+                _ => {}
             }
         }
     }
 
-    /// Acts on a message. Returns any other value, which is a reply.
-    fn take_message(&mut self, value: Value) -> Option<Value> {
-        let TrackingInner { leases, prefix, events, .. } = self.tracking;
-        match &value {
-            Value::Push { kind: PushKind::Invalidate, data } => {
-                let names = match data.first() {
-                    Some(Value::Array(keys)) => {
-                        let keys = keys.iter().filter_map(replies::bytes);
-                        keys.filter_map(|key| prefix.parse_held_name(key)).collect()
-                    }
-                    // A flush names no keys.
-                    _ => self.tracked.clone(),
-                };
-                for name in names {
-                    self.tracked.remove(&name);
-                    leases.mark_changed(&name);
-                }
-            }
-            Value::Push { kind: PushKind::Message, .. } => {
-                let message = Msg::from_owned_value(value)?;
-                if let Some(Message::Lost(owner)) = Message::parse(message.get_payload_bytes()) {
-                    events.on_revoked(owner);
-                }
-            }
-            _ => return Some(value),
-        }
-        None
+    fn tracked(&self) -> MutexGuard<'_, BTreeSet<Name>> {
+        self.tracked.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

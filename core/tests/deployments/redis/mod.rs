@@ -8,6 +8,7 @@ mod frozen_at_connect;
 mod managed;
 mod missing_commands;
 mod probes;
+mod proxy_errors;
 mod quorum;
 mod replicas;
 mod replicas_auto;

@@ -50,6 +50,8 @@ pub struct Redis {
     pub(crate) scripts: BTreeSet<String>,
     /// The number of commands that have changed the data.
     pub(crate) write_count: u64,
+    /// For a connection that tracks keys: those that its request has read so far.
+    pub(crate) reads: Option<crate::tracking::TrackedKeys>,
     /// While a script runs: the `write_count` at its start.
     script_start: Option<u64>,
 }
@@ -148,6 +150,14 @@ impl Redis {
     }
 
     fn read(&mut self, words: &[&str]) -> Frame {
+        if let Some(reads) = &mut self.reads {
+            let keys = match words[0] {
+                "EXISTS" => &words[1..],
+                "GET" | "PTTL" | "ZSCORE" => &words[1..2],
+                _ => &[],
+            };
+            reads.extend(keys.iter().map(|key| (key.to_string(), self.data.get(*key).cloned())));
+        }
         let entry = words.get(1).and_then(|key| self.data.get(*key));
         let members = entry.map_or(&[][..], |entry| &entry.members);
         let rank = |member: &str| members.iter().position(|(_, other)| other == member);

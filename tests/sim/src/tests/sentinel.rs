@@ -257,3 +257,21 @@ fn an_acquire_and_a_release_take_one_round_trip_each_after_a_rest() {
         }
     });
 }
+
+#[test]
+fn g2_a_renewal_that_waits_for_a_replica_is_not_held_up_by_a_hanging_connect() {
+    run(&[Layout::PLAIN], async |world| {
+        let options = ClientOptions::new().replicas(1);
+        let client = Client::connect_with(&world.plan.url(), options).await.unwrap();
+        let lease = client.lock("a").unwrap().acquire().await.unwrap();
+        crate::network::with_link(Process::current(), 0, |link| {
+            // The acquire has opened the connection for `WAIT`.
+            link.connections().last().unwrap().lose_all_and_close_at(now());
+            link.swallow_connects_until(now() + SECOND * 10);
+        });
+        sleep(MILLISECOND * 10).await;
+        let began = now();
+        lease.renew().await.unwrap();
+        assert!(now() - began < SECOND / 2, "the renewal took {:?}", now() - began);
+    });
+}

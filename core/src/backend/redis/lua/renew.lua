@@ -3,7 +3,7 @@
 -- ARGV: 1 owner value, 2 ttl ms, 3 token
 -- Returns 1 if the lease now lasts for at least a full ttl, 0 if it has ended, or FORGOTTEN if the
 -- token record has no trace of it, as after a flush.
--- Redis calls: usually 4, and 8 if the lease shares the lock.
+-- Redis calls: usually 5, and 9 if the lease shares the lock.
 local left, flag = tonumber(ARGV[2]), 'H'
 local holder = redis.call('GET', KEYS[1])
 
@@ -52,4 +52,6 @@ if record_left == -2 then
 elseif record_left < RECORD_TTL - RECENT + left then
   redis.call('PEXPIRE', KEYS[2], RECORD_TTL + left)
 end
+-- A write ends the tracking of a key, and this read begins it again; see tracked_connection.rs.
+redis.call('EXISTS', KEYS[1], KEYS[3] or KEYS[1])
 return 1

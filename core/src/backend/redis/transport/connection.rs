@@ -9,14 +9,15 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use redis::aio::MultiplexedConnection;
 use redis::{
-    AsyncConnectionConfig, Cmd, ConnectionAddr, Pipeline, RedisConnectionInfo, RedisError,
-    RedisResult, Value,
+    AsyncConnectionConfig, Cmd, ConnectionAddr, Pipeline, PushInfo, RedisConnectionInfo,
+    RedisError, RedisResult, Value,
 };
+use tokio::sync::mpsc::UnboundedSender;
 
 use super::connector::Connector;
-use super::socket::SocketState;
+use super::socket::{Socket, SocketState};
 use super::system::DirectDriver;
-use crate::backend::redis::error::RequestError;
+use crate::backend::redis::error::{Redirection, RequestError};
 use crate::backend::redis::replication::SharedWait;
 use crate::backend::redis::replies::is_not_primary;
 use crate::backend::redis::runs::Primary;
@@ -108,13 +109,7 @@ impl Connection {
         connector: &Connector,
     ) -> Result<Arc<Self>, RequestError> {
         let mut stream = connector.open(&address).await?;
-        let (shared_socket, state) = (stream.shared_socket(), stream.state());
-        let plain = stream.is_plain_tcp();
-        // Disable the driver's timeouts, because the backend's callers apply their own.
-        let config = AsyncConnectionConfig::new()
-            .set_response_timeout(None)
-            .set_connection_timeout(None)
-            .set_pipeline_buffer_size(MAX_QUEUED_REQUESTS);
+        let (state, plain) = (stream.state(), stream.is_plain_tcp());
         let explain = |error: RedisError| match state.certificate_error.get() {
             Some(certificate_error) => certificate_error.clone(),
             None if plain && error.is_connection_dropped() => RequestError::ClosedByServer(error),
@@ -130,41 +125,8 @@ impl Connection {
             stream.log_in(&settings).await.map_err(explain)?;
             RedisConnectionInfo::default()
         };
-        // Some proxies close the connection when they get CLIENT SETINFO.
-        let (requests, io_future) = MultiplexedConnection::new_with_config(
-            &settings.set_skip_set_lib_name(),
-            stream,
-            config,
-        )
-        .await
-        .map_err(explain)?;
-        let io_future = {
-            // The guard also marks the connection as broken if the future panics.
-            let guard = BreakOnDrop(state.clone());
-            async move {
-                io_future.await;
-                drop(guard);
-            }
-        };
-        let driver = match shared_socket {
-            Some(socket) => Driver::Direct(DirectDriver::new(socket, io_future)),
-            None => Driver::Task { _task: OwnedTask::spawn(io_future) },
-        };
-        let connection = Arc::new(Connection {
-            requests,
-            driver,
-            state: state.clone(),
-            last_used: AtomicU64::new(Instant::now().as_nanos()),
-            first_timed_out_request: Mutex::new(None),
-            is_suspect: AtomicBool::new(false),
-            unanswered: (AtomicU64::new(u64::MAX), AtomicU64::new(0)),
-            overdue_after: (connector.retry_interval * 9 / 10).max(SILENCE_TIMEOUT),
-            address,
-            initial_replica_count: AtomicUsize::new(0),
-            shared_wait: SharedWait::default(),
-            primary: Mutex::default(),
-            is_watched: AtomicBool::new(false),
-        });
+        let connection =
+            Self::start(stream, settings, None, address, connector).await.map_err(explain)?;
         // Any reply shows that the server speaks the protocol and accepts the client's certificate.
         let first = if database == 0 {
             redis::cmd("PING")
@@ -190,6 +152,61 @@ impl Connection {
                 .store(connection.check_role().await?, Ordering::Relaxed);
         }
         Ok(connection)
+    }
+
+    /// Hands a socket to the driver. With RESP3, `messages` gets what the server sends unasked.
+    pub(crate) async fn start(
+        stream: Socket,
+        settings: RedisConnectionInfo,
+        messages: Option<UnboundedSender<PushInfo>>,
+        address: ConnectionAddr,
+        connector: &Connector,
+    ) -> RedisResult<Arc<Self>> {
+        // Messages need a reader while no caller waits.
+        let shared_socket = stream.shared_socket().filter(|_| messages.is_none());
+        let state = stream.state();
+        // Disable the driver's timeouts, because the backend's callers apply their own.
+        let mut config = AsyncConnectionConfig::new()
+            .set_response_timeout(None)
+            .set_connection_timeout(None)
+            .set_pipeline_buffer_size(MAX_QUEUED_REQUESTS);
+        if let Some(messages) = messages {
+            config = config.set_push_sender(messages);
+        }
+        // Some proxies close the connection when they get CLIENT SETINFO.
+        let (requests, io_future) = MultiplexedConnection::new_with_config(
+            &settings.set_skip_set_lib_name(),
+            stream,
+            config,
+        )
+        .await?;
+        let io_future = {
+            // The guard also marks the connection as broken if the future panics.
+            let guard = BreakOnDrop(state.clone());
+            async move {
+                io_future.await;
+                drop(guard);
+            }
+        };
+        let driver = match shared_socket {
+            Some(socket) => Driver::Direct(DirectDriver::new(socket, io_future)),
+            None => Driver::Task { _task: OwnedTask::spawn(io_future) },
+        };
+        Ok(Arc::new(Connection {
+            requests,
+            driver,
+            state,
+            last_used: AtomicU64::new(Instant::now().as_nanos()),
+            first_timed_out_request: Mutex::new(None),
+            is_suspect: AtomicBool::new(false),
+            unanswered: (AtomicU64::new(u64::MAX), AtomicU64::new(0)),
+            overdue_after: (connector.retry_interval * 9 / 10).max(SILENCE_TIMEOUT),
+            address,
+            initial_replica_count: AtomicUsize::new(0),
+            shared_wait: SharedWait::default(),
+            primary: Mutex::default(),
+            is_watched: AtomicBool::new(false),
+        }))
     }
 
     /// Sends one command. A server error is returned as a value.
@@ -265,6 +282,19 @@ impl Connection {
             closed.cancelled().await;
             task.await;
         });
+    }
+
+    /// Takes note of an error with which this connection's server has replied.
+    pub(crate) fn observe_rejection(&self, error: &RequestError) {
+        // The server is now a replica, so reconnect. The new connection resolves the endpoint
+        // again, which also follows a changed DNS name or load balancer.
+        if error.is_rejected_by_replica() {
+            self.mark_broken();
+        }
+        // The node may have become a replica, and would begin a new run with its next promotion.
+        if matches!(error.redirection(), Some(Redirection::Moved(..))) {
+            self.set_primary(None);
+        }
     }
 
     /// Makes sure that no new request uses this connection.

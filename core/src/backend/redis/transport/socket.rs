@@ -85,7 +85,8 @@ impl Socket {
         }
     }
 
-    async fn request(&mut self, command: &Cmd) -> RedisResult<()> {
+    /// Sends a command, and only returns its error. No other request may be in flight.
+    pub(crate) async fn request(&mut self, command: &Cmd) -> RedisResult<()> {
         self.write_all(&command.get_packed_command()).await?;
         self.flush().await?;
         parse_redis_value_async(&mut Default::default(), self).await?.extract_error().map(drop)

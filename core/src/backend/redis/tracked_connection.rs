@@ -1,0 +1,104 @@
+//! Sends renewals on the connection that [tracks](super::tracking) their keys.
+//!
+//! The server reports no change that this connection makes itself, and the script reads its key after
+//! the write. So a renewal costs no message and no read. The main connection tracks nothing, because
+//! the server would then remember each key that an acquire has read.
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use redis::{Pipeline, Value};
+use tokio::sync::Notify;
+use tokio_util::task::TaskTracker;
+
+use super::error::RequestError;
+use super::runs::Primary;
+use super::transport::connection::Connection;
+use super::transport::manager::ConnectionManager;
+use crate::runtime::clock::with_timeout;
+
+/// The longest time for which a read lets renewals go first, because one of them may hang.
+const MAX_READ_DELAY: Duration = Duration::from_secs(1);
+
+/// The open connections of a client that track keys. Only a cluster has several.
+#[derive(Default)]
+pub(super) struct TrackedConnections(Mutex<Vec<Weak<TrackedConnection>>>);
+
+pub(super) struct TrackedConnection {
+    pub(super) connection: Arc<Connection>,
+    /// The name of the run that the connection leads to, if the server tells it.
+    run_name: Option<String>,
+    renewals: TaskTracker,
+    /// Tells the connection's task to open another one.
+    pub(super) outdated: Notify,
+}
+
+impl TrackedConnections {
+    /// Offers a connection to the renewals, until the result is dropped.
+    pub(super) fn add(
+        &self,
+        connection: Arc<Connection>,
+        run_name: Option<String>,
+    ) -> Arc<TrackedConnection> {
+        let (renewals, outdated) = (TaskTracker::new(), Notify::new());
+        renewals.close();
+        let tracked = Arc::new(TrackedConnection { connection, run_name, renewals, outdated });
+        let mut all = self.all();
+        all.retain(|it| it.strong_count() > 0);
+        all.push(Arc::downgrade(&tracked));
+        tracked
+    }
+
+    /// Returns the connection that leads to the same run as `usual`, which has this `primary`.
+    pub(super) fn find(
+        &self,
+        usual: &Connection,
+        primary: &Primary,
+    ) -> Option<Arc<TrackedConnection>> {
+        let is_match = |it: &Arc<TrackedConnection>| it.connection.address() == usual.address();
+        let tracked = self.all().iter().rev().filter_map(Weak::upgrade).find(is_match)?;
+        if tracked.run_name.as_ref() == primary.answer.as_ref().map(|it| &it.name) {
+            return Some(tracked);
+        }
+        // Once is enough, or an address with several servers would get a connection for each renewal.
+        if !primary.has_replaced_tracking.swap(true, Ordering::Relaxed) {
+            tracked.outdated.notify_one();
+        }
+        None
+    }
+
+    fn all(&self) -> MutexGuard<'_, Vec<Weak<TrackedConnection>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl TrackedConnection {
+    /// Sends renewals in the place of the `usual` connection. Urgent ones stay on that connection,
+    /// because only it has probes.
+    pub(super) async fn renew(
+        &self,
+        manager: &ConnectionManager,
+        usual: &Connection,
+        commands: &Pipeline,
+        is_urgent: bool,
+    ) -> Result<Vec<Result<Value, RequestError>>, RequestError> {
+        let _in_flight = self.renewals.token();
+        if is_urgent || !self.connection.is_usable() {
+            let replies = manager.send_and_confirm(usual, commands).await?;
+            if !self.connection.is_usable() {
+                self.outdated.notify_one();
+            }
+            return Ok(replies);
+        }
+        let replies = manager.send_and_confirm(&self.connection, commands).await;
+        let errors = replies.iter().flatten().filter_map(|reply| reply.as_ref().err());
+        errors.chain(replies.as_ref().err()).for_each(|error| usual.observe_rejection(error));
+        replies
+    }
+
+    /// Waits until no renewal to this server is in flight.
+    pub(super) async fn give_way(&self) {
+        with_timeout(MAX_READ_DELAY, self.renewals.wait()).await;
+    }
+}
