@@ -67,3 +67,21 @@ async fn only_a_job_without_a_request_timeout_outwaits_a_stall_slow() {
     let (lease, ()) = tokio::join!(job.try_acquire(), expect_soon("the errors", others));
     assert!(lease.unwrap().is_held());
 }
+
+#[cfg(feature = "zookeeper")]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: stalls a server"]
+async fn one_instance_gets_a_job_after_a_stall_of_zookeeper_slow() {
+    let server = tokio::task::block_in_place(fencelock_testkit::zookeeper::ZooKeeperServer::start);
+    let (url, options) = (server.url(), ClientOptions::new().connect_timeout(HANG_TIMEOUT));
+    let clients = join_all((0..3).map(|_| Client::connect_with(&url, options.clone()))).await;
+    let job = |client: Client| client.lock_with("a", LockOptions::new().job()).unwrap();
+    let locks = Vec::from_iter(clients.into_iter().map(|client| job(client.unwrap())));
+    server.freeze();
+    let thaw = async {
+        tokio::time::sleep(ms(3_000)).await;
+        server.thaw();
+    };
+    let (tried, ()) = tokio::join!(join_all(locks.iter().map(|lock| lock.try_acquire())), thaw);
+    assert_eq!(tried.into_iter().filter_map(|it| unless_taken(it).unwrap()).count(), 1);
+}
