@@ -4,16 +4,18 @@
 //! are writes. A read never grants a lock, because a failover may roll its data back.
 
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::TryFutureExt;
-use mongodb::bson::{Bson, Document, RawArrayBuf, rawdoc};
+use mongodb::bson::{Bson, Document, RawArrayBuf, Timestamp, rawdoc};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use super::document;
 use super::error::RequestError;
+use super::holders::{Deletions, MAX_FILTERED_LEASES};
 use super::pipeline::to_raw_document;
 use super::store::Store;
 use super::waiters::{LockSnapshot, Position, READ_INTERVAL, Read, WaiterTable};
@@ -36,7 +38,23 @@ pub(super) struct LockMonitor {
     pub(super) events: Arc<dyn EventSink>,
     pub(super) holders: Arc<WatchList>,
     waiters: Mutex<WaiterTable>,
-    waiters_changed: Notify,
+    /// The deletions that the change stream reports, and the time at which its cursor was opened.
+    coverage: Mutex<(Deletions, Option<Timestamp>)>,
+    /// True while the server may have a cursor of the change stream.
+    has_cursor: AtomicBool,
+    watched_leases: Arc<AtomicUsize>,
+    /// Announces each change of the waiters, the watched leases or `has_cursor`.
+    changed: Arc<Notify>,
+}
+
+/// Counts a watched lease, and announces the end of its watch.
+struct CountedWatch(Arc<AtomicUsize>, Arc<Notify>);
+
+impl Drop for CountedWatch {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::SeqCst);
+        self.1.notify_waiters();
+    }
 }
 
 impl LockMonitor {
@@ -46,8 +64,19 @@ impl LockMonitor {
         client: ClientId,
         request_timeout: Duration,
     ) -> Self {
-        let (holders, waiters, waiters_changed) = Default::default();
-        LockMonitor { store, client, request_timeout, events, holders, waiters, waiters_changed }
+        let (holders, waiters, coverage, has_cursor, watched_leases, changed) = Default::default();
+        LockMonitor {
+            store,
+            client,
+            request_timeout,
+            events,
+            holders,
+            waiters,
+            coverage,
+            has_cursor,
+            watched_leases,
+            changed,
+        }
     }
 
     pub(super) fn waiters(&self) -> MutexGuard<'_, WaiterTable> {
@@ -57,14 +86,60 @@ impl LockMonitor {
     /// Watches the lock of a queued waiter, until that waiter is woken.
     pub(super) fn watch(&self, waiter: &LockRequest, position: Position) {
         self.waiters().insert(waiter, position, Instant::now());
-        self.waiters_changed.notify_waiters();
+        self.changed.notify_waiters();
+    }
+
+    /// Stops watching the lock for a waiter.
+    pub(super) fn unwatch(&self, name: &Name, owner: OwnerId) {
+        if self.waiters().remove(name, owner) {
+            self.changed.notify_waiters();
+        }
     }
 
     /// Watches a long lease; see `holders.rs`.
     pub(super) fn watch_holder(&self, lease: Renewal) -> Watch {
         let watch = self.holders.add(lease);
-        self.waiters_changed.notify_waiters();
-        watch
+        self.watched_leases.fetch_add(1, Ordering::SeqCst);
+        self.changed.notify_waiters();
+        Box::new((watch, CountedWatch(self.watched_leases.clone(), self.changed.clone())))
+    }
+
+    /// Returns the deletions that a new cursor must report.
+    pub(super) fn wanted_deletions(&self) -> Deletions {
+        match self.watched_leases.load(Ordering::SeqCst) {
+            ..=MAX_FILTERED_LEASES => Deletions::Of(self.holders.names()),
+            _ => Deletions::All,
+        }
+    }
+
+    pub(super) fn coverage(&self) -> MutexGuard<'_, (Deletions, Option<Timestamp>)> {
+        self.coverage.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records a new cursor's filter, and schedules a read of the names that the last one lacked.
+    pub(super) fn cover(&self, deletions: Deletions, opened_at: Option<Timestamp>) {
+        let (before, _) = std::mem::replace(&mut *self.coverage(), (deletions.clone(), opened_at));
+        for name in self.holders.names() {
+            if deletions.includes(&name) && !before.includes(&name) {
+                self.holders.mark_changed(&name);
+            }
+        }
+    }
+
+    pub(super) fn set_has_cursor(&self, has_cursor: bool) {
+        self.has_cursor.store(has_cursor, Ordering::SeqCst);
+        self.changed.notify_waiters();
+    }
+
+    /// Waits until the server has no cursor that this client doesn't want, but only for a quarter of
+    /// the retry interval, so that the caller's request doesn't look unanswered.
+    pub(super) async fn unwanted_cursor_killed(&self) {
+        let is_done = || !self.has_cursor.load(Ordering::SeqCst) || self.wants_events();
+        if !is_done() && timeout(self.request_timeout / 4, self.wait_until(is_done)).await.is_err()
+        {
+            // Further releases don't wait for the same cursor.
+            self.set_has_cursor(false);
+        }
     }
 
     /// Acts on an event of the change stream. Only a deletion lacks the field `w`.
@@ -86,14 +161,18 @@ impl LockMonitor {
 
     fn wake(&self, name: &Name, owners: Vec<OwnerId>) {
         for owner in owners {
-            self.waiters().remove(name, owner);
+            self.unwatch(name, owner);
             self.events.on_lock_changed(owner);
         }
     }
 
-    /// Waits until a waiter is near the head of its queue, or a lease is watched.
+    /// Returns true if a waiter is near the head of its queue, or a lease is watched.
+    pub(super) fn wants_events(&self) -> bool {
+        self.waiters().wants_events() || !self.holders.is_empty()
+    }
+
     pub(super) async fn events_wanted(&self) {
-        self.wait_until(|| self.waiters().wants_events() || !self.holders.is_empty()).await;
+        self.wait_until(|| self.wants_events()).await;
     }
 
     /// Waits until a waiter is near the head of its queue.
@@ -101,9 +180,10 @@ impl LockMonitor {
         self.wait_until(|| self.waiters().wants_events()).await;
     }
 
-    async fn wait_until(&self, condition: impl Fn() -> bool) {
+    /// Waits for a condition on the waiters, the watched leases or the cursor.
+    pub(super) async fn wait_until(&self, condition: impl Fn() -> bool) {
         loop {
-            let changed = self.waiters_changed.notified();
+            let changed = self.changed.notified();
             if condition() {
                 return;
             }
@@ -114,7 +194,7 @@ impl LockMonitor {
     /// Reads each contended lock at its scheduled time. Runs until the future is dropped.
     pub(super) async fn run(&self) {
         loop {
-            let changed = self.waiters_changed.notified();
+            let changed = self.changed.notified();
             let next_read_at = self.waiters().next_read_at();
             match next_read_at.map(|at| Instant::now().until(at)) {
                 None => changed.await,
@@ -142,7 +222,7 @@ impl LockMonitor {
                 self.wake(&read.name, to_wake);
             }
         }
-        self.waiters_changed.notify_waiters();
+        self.changed.notify_waiters();
     }
 
     /// Wakes the waiters of failed reads, because only their own requests tell them of an outage.

@@ -51,7 +51,7 @@ pub(super) struct Read {
 #[derive(Default)]
 pub(super) struct WaiterTable {
     locks: HashMap<Name, WatchedLock>,
-    /// True while the change stream is open.
+    /// True while the change stream misses no event, which includes the pauses between its cursors.
     pub(super) has_stream: bool,
 }
 
@@ -86,13 +86,10 @@ impl WaiterTable {
         self.locks.get(&waiter.name).is_some_and(|lock| lock.owners.contains(&waiter.owner))
     }
 
-    pub(super) fn remove(&mut self, name: &Name, owner: OwnerId) {
-        if let Some(lock) = self.locks.get_mut(name)
-            && lock.owners.remove(&owner)
-            && lock.owners.is_empty()
-        {
-            self.locks.remove(name);
-        }
+    /// Removes a waiter. Returns true if it was the last one of its lock.
+    pub(super) fn remove(&mut self, name: &Name, owner: OwnerId) -> bool {
+        let Some(lock) = self.locks.get_mut(name) else { return false };
+        lock.owners.remove(&owner) && lock.owners.is_empty() && self.locks.remove(name).is_some()
     }
 
     /// Returns true if a waiter is near the head of its queue.

@@ -10,6 +10,7 @@ mod doctor;
 mod failover;
 mod first_use;
 mod permissions;
+mod stream;
 mod tls;
 
 /// Spawns an acquire, and waits until it is queued. It tolerates errors during an election.

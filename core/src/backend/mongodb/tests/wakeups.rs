@@ -232,6 +232,28 @@ async fn g4_a_pool_size_of_one_in_the_url_does_not_stall_locks_slow() {
 }
 
 #[tokio::test]
+#[ignore = "needs a server: make test-core"]
+async fn g2_the_read_of_a_watched_lease_never_takes_the_connection_of_a_renewal() {
+    let fixture = Fixture::new().await;
+    let (holder, token) = fixture.hold(LONG_TTL).await;
+    let reads = async || {
+        let stages = [doc! { "$indexStats": {} }, doc! { "$match": { "name": "_id_" } }];
+        let mut rows = fixture.raw.aggregate(stages).await.unwrap();
+        assert!(rows.advance().await.unwrap());
+        number(rows.deserialize_current().unwrap().get_document("accesses").unwrap(), "ops")
+    };
+    let inner = &fixture.mongo.inner;
+    let acquires = inner.ordinary_requests.acquire_many(inner.pool_size / 2).await;
+    let before = reads().await;
+    let _watch = fixture.mongo.watch(Renewal::new(holder, token));
+    wait_for_stream(&fixture).await;
+    tokio::time::sleep(ms(200)).await;
+    assert_eq!(reads().await, before);
+    drop(acquires);
+    wait_until("the read", || async { reads().await > before }).await;
+}
+
+#[tokio::test]
 #[ignore = "slow: make test-core"]
 async fn g4_a_dropped_collection_wakes_all_waiters_slow() {
     let fixture = Fixture::new().await;
