@@ -4,6 +4,7 @@ import dev.fencelock.InvalidArgumentException;
 import dev.fencelock.spring.autoconfigure.FencelockProperties;
 import java.util.List;
 import java.util.Objects;
+import java.util.regex.Pattern;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import java.util.stream.StreamSupport;
@@ -46,6 +47,10 @@ final class PropertyCheck {
             .map(parent -> ConfigurationPropertyName.of(parent + ".fencelock"))
             .toList();
 
+    /** Matches a property that moves the locks, at any depth of a block that belongs to Spring Boot. */
+    private static final Pattern IN_OTHER_BLOCK =
+            Pattern.compile("(spring|server|management|logging)\\.(.+\\.)?fencelock\\.(url|prefix|collection)");
+
     private PropertyCheck() {}
 
     static void run(Environment environment) {
@@ -76,6 +81,9 @@ final class PropertyCheck {
     }
 
     private static boolean isWrong(ConfigurationPropertyName name, ConfigurationPropertySource source) {
+        if (IN_OTHER_BLOCK.matcher(name.toString()).matches()) {
+            return true;
+        }
         boolean isChecked = isChecked(source) && !isCertificate(name, source);
         return ROOT.isAncestorOf(name)
                 ? isChecked && !isKnown(ROOT, name)

@@ -40,13 +40,9 @@ final class VariableSources {
                 .filter(name -> name.startsWith(NAME))
                 .forEach(sources::remove);
         Binder unresolved = new Binder(ConfigurationPropertySources.get(environment));
-        Map<String, String> written = new HashMap<>();
-        for (String name : PropertyCheck.KNOWN) {
-            written.put(name, unresolved.bind("fencelock." + name, String.class).orElse(""));
-        }
         for (PropertySource<?> source : sources) {
             if (!ConfigurationPropertySources.isAttachedConfigurationPropertySource(source)) {
-                Map<String, Object> found = find(source, written);
+                Map<String, Object> found = find(source, unresolved);
                 if (!found.isEmpty()) {
                     sources.addAfter(source.getName(), new MapPropertySource(NAME + source.getName(), found));
                 }
@@ -55,10 +51,10 @@ final class VariableSources {
     }
 
     /** Only reads the known names, because a secret's folder may hold other files. */
-    private static Map<String, Object> find(PropertySource<?> source, Map<String, String> written) {
+    private static Map<String, Object> find(PropertySource<?> source, Binder unresolved) {
         Properties exported = exported(source);
         Map<String, Object> found = new HashMap<>();
-        written.forEach((name, text) -> {
+        for (String name : PropertyCheck.KNOWN) {
             for (String variable : variablesOf(name)) {
                 Object value = exported.get(variable);
                 for (String mark : MARKS) {
@@ -67,12 +63,14 @@ final class VariableSources {
                 if (value != null) {
                     found.put(variable, value.toString());
                     // A property such as ${FENCELOCK_URL}/2 already reads the variable, and keeps its own part.
-                    if (!text.contains("${" + variable)) {
+                    String text =
+                            unresolved.bind("fencelock." + name, String.class).orElse("");
+                    if (!text.contains("${" + variable + "}") && !text.contains("${" + variable + ":")) {
                         found.putIfAbsent("fencelock." + name, value.toString());
                     }
                 }
             }
-        });
+        }
         return found;
     }
 

@@ -19,6 +19,7 @@ import java.util.Map;
 import java.util.Set;
 import java.util.TreeSet;
 import java.util.UUID;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import org.junit.jupiter.api.Test;
@@ -319,6 +320,8 @@ class PropertiesTest {
         "fencelock.url=memory:b, .env: FENCELOCK_URL=memory:a, memory:a",
         "FENCELOCK_URL=memory:b, .env: fencelock.url=memory:a, memory:a",
         "fencelock.url=${FENCELOCK_URL}, .env: FENCELOCK_URL=memory:a, memory:a",
+        "fencelock.url=${FENCELOCK_URL_OLD:memory:b}, .env: FENCELOCK_URL=memory:a, memory:a",
+        "app.fencelock.url=memory:a|fencelock.url=${app.fencelock.url}, .env: PORT=1, memory:a",
         "fencelock.url=${FENCELOCK_URL}-b, secrets/FENCELOCK_URL: memory:a, memory:a-b",
         "fencelock.url=${FENCELOCK_URL:memory:b}, .env: export FENCELOCK_URL=memory:a, memory:a"
     })
@@ -343,6 +346,23 @@ class PropertiesTest {
                 .isEqualTo("memory:c");
         App annotated = new App().set("fencelock.url", "variables=" + folder.resolve(".env"));
         assertThat(urlOf(annotated.beans(WithPropertySource.class))).isEqualTo("memory:file");
+    }
+
+    @Test
+    void aLazyUrlIsNotReadBeforeTheBeansExist() {
+        AtomicBoolean hasStarted = new AtomicBoolean();
+        StandardEnvironment environment = new StandardEnvironment();
+        // A test's @DynamicPropertySource can ask a container that only starts as a bean.
+        environment.getPropertySources().addFirst(new MapPropertySource("lazy", Map.of("fencelock.url", "memory:a")) {
+            @Override
+            public Object getProperty(String name) {
+                assertThat(hasStarted.get() || !containsProperty(name)).isTrue();
+                return super.getProperty(name);
+            }
+        });
+        VariableSources.add(environment);
+        hasStarted.set(true);
+        assertThat(environment.getProperty("fencelock.url")).isEqualTo("memory:a");
     }
 
     @Test
@@ -380,6 +400,8 @@ class PropertiesTest {
         "application.yml, spring:|  fencelock:|    url: s3cret, spring.fencelock.url",
         "application.yml, spring:|  data:|    fencelock:|      prefix: s3cret, spring.data.fencelock.prefix",
         "application.properties, spring.data.redis.fencelock.url=s3cret, spring.data.redis.fencelock.url",
+        "application.yml, spring:|  jpa:|    fencelock:|      url: s3cret, spring.jpa.fencelock.url",
+        "application.yml, server:|  fencelock:|    prefix: s3cret, server.fencelock.prefix",
         "application.properties, spring.fencelock.uri=s3cret, spring.fencelock.uri"
     })
     void g1APropertyBelowSpringStopsTheStart(String file, String text, String name) throws IOException {
