@@ -16,7 +16,8 @@ const NODE: &str = "/fencelock/a";
 /// Returns a server on which the lock `a` has had this many waiters, and the last token.
 async fn server_with_counter(count: u32) -> (ZooKeeperServer, u64) {
     let mut server = tokio::task::spawn_blocking(ZooKeeperServer::start).await.unwrap();
-    let client = Client::connect(&server.url()).await.unwrap();
+    // With any other layout, the close would remove the lock's node.
+    let client = Client::connect(&format!("{}?fl.node_layout=plain", server.url())).await.unwrap();
     let lease = client.lock("a").unwrap().acquire().await.unwrap();
     let token = lease.token().get();
     lease.release().await.unwrap();
