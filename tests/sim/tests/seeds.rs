@@ -38,6 +38,12 @@ fn a_cooldown_that_begins_in_a_grace_period_outlasts_it() {
     assert!(run(75_600_300_000_440).grants > 0);
 }
 
+/// In this history, a short lease needs a new connection soon after a renewal on the tracking one.
+#[test]
+fn a_cut_connection_that_tracks_keys_delays_no_reconnect() {
+    assert!(run(70_310_500_000_216).grants > 0);
+}
+
 #[test]
 fn sentinel_keeps_its_promises() {
     run_seeds(QUICK_SEEDS, Topology::Sentinel);

@@ -91,7 +91,8 @@ impl TrackedConnection {
             }
             return Ok(replies);
         }
-        let replies = manager.send_and_confirm(&self.connection, commands).await;
+        let replies =
+            usual.share_timeout(manager.send_and_confirm(&self.connection, commands)).await;
         let errors = replies.iter().flatten().filter_map(|reply| reply.as_ref().err());
         errors.chain(replies.as_ref().err()).for_each(|error| usual.observe_rejection(error));
         replies

@@ -225,6 +225,17 @@ impl Connection {
         self.drive(self.requests.clone().send_packed_command(command)).await
     }
 
+    /// Waits for a request on another connection to this server. Its timeout also counts for this
+    /// connection, so that a retry doesn't have to discover the same outage again.
+    pub(crate) async fn share_timeout<T>(&self, request: impl Future<Output = T>) -> T {
+        let (sent_at, read_count) = (Instant::now(), self.read_count());
+        let mut guard = InFlightGuard { connection: self, sent_at, read_count, is_complete: false };
+        let reply = request.await;
+        guard.is_complete = true;
+        drop(guard);
+        reply
+    }
+
     /// Returns a number that rises whenever data arrives.
     pub(crate) fn read_count(&self) -> u64 {
         self.state.read_count()
