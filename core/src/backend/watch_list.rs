@@ -100,11 +100,13 @@ impl WatchList {
         self.state().names.is_empty()
     }
 
+    #[cfg(feature = "redis")]
     pub(super) fn contains(&self, name: &Name) -> bool {
         self.state().names.contains_key(name)
     }
 
     /// Returns the watched leases of a name.
+    #[cfg(feature = "mongodb")]
     pub(super) fn leases(&self, name: &Name) -> Vec<Renewal> {
         let state = self.state();
         state.names.get(name).into_iter().flat_map(|it| it.leases.values().cloned()).collect()

@@ -1,7 +1,7 @@
 //! Finds out which [run](crate::protocol::runs) is behind a connection, and when that run ends.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
@@ -48,7 +48,8 @@ pub(super) struct Primary {
     /// True if the server evicts only keys with an expiry, according to its newest answer.
     needs_deadlines: AtomicBool,
     replicas: Mutex<ReplicaWatch>,
-    pub(super) has_replaced_tracking: AtomicBool,
+    /// The instant from which a connection that tracks another run is replaced, in nanoseconds.
+    pub(super) next_tracking_replacement: AtomicU64,
 }
 
 impl Primary {

@@ -265,7 +265,7 @@ impl<'a> ScriptRunner<'a> {
             calls
         };
         let holder = self.holder.filter(|_| self.is(&scripts::RENEW));
-        let tracked = holder.and_then(|redis| redis.tracked.find(&connection, &primary));
+        let tracked = holder.and_then(|redis| redis.tracked.find(&connection));
         let send = async |commands: &Pipeline| match &tracked {
             Some(tracked) => tracked.renew(&manager, &connection, commands, self.is_urgent).await,
             None => manager.send_and_confirm(&connection, commands).await,

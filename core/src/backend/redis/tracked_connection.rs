@@ -1,6 +1,6 @@
 //! Sends renewals on the connection that [tracks](super::tracking) their keys.
 //!
-//! The server reports no change that this connection makes itself, and the script reads its key after
+//! Redis 7 reports no change that this connection's scripts make, and the script reads its key after
 //! the write. So a renewal costs no message and no read. The main connection tracks nothing, because
 //! the server would then remember each key that an acquire has read.
 
@@ -13,11 +13,15 @@ use tokio::sync::Notify;
 use tokio_util::task::TaskTracker;
 
 use super::error::RequestError;
-use super::runs::Primary;
 use super::transport::connection::Connection;
 use super::transport::manager::ConnectionManager;
-use crate::runtime::clock::with_timeout;
+use crate::runtime::clock::{Instant, with_timeout};
 
+/// The least time between two connections that replace one to another run. An address with several
+/// servers would otherwise get a connection for each renewal.
+const REPLACEMENT_INTERVAL: Duration = Duration::from_secs(10);
+/// The most names whose reads don't wait for renewals, because they cost less than a wait would.
+const MAX_PROMPT_READS: usize = 16;
 /// The longest time for which a read lets renewals go first, because one of them may hang.
 const MAX_READ_DELAY: Duration = Duration::from_secs(1);
 
@@ -50,19 +54,17 @@ impl TrackedConnections {
         tracked
     }
 
-    /// Returns the connection that leads to the same run as `usual`, which has this `primary`.
-    pub(super) fn find(
-        &self,
-        usual: &Connection,
-        primary: &Primary,
-    ) -> Option<Arc<TrackedConnection>> {
+    /// Returns the connection that leads to the same run as `usual`.
+    pub(super) fn find(&self, usual: &Connection) -> Option<Arc<TrackedConnection>> {
+        let primary = usual.primary()?;
         let is_match = |it: &Arc<TrackedConnection>| it.connection.address() == usual.address();
         let tracked = self.all().iter().rev().filter_map(Weak::upgrade).find(is_match)?;
         if tracked.run_name.as_ref() == primary.answer.as_ref().map(|it| &it.name) {
             return Some(tracked);
         }
-        // Once is enough, or an address with several servers would get a connection for each renewal.
-        if !primary.has_replaced_tracking.swap(true, Ordering::Relaxed) {
+        let (now, next) = (Instant::now(), &primary.next_tracking_replacement);
+        if next.load(Ordering::Relaxed) <= now.as_nanos() {
+            next.store(now.plus(REPLACEMENT_INTERVAL).as_nanos(), Ordering::Relaxed);
             tracked.outdated.notify_one();
         }
         None
@@ -98,8 +100,10 @@ impl TrackedConnection {
         replies
     }
 
-    /// Waits until no renewal to this server is in flight.
-    pub(super) async fn give_way(&self) {
-        with_timeout(MAX_READ_DELAY, self.renewals.wait()).await;
+    /// Makes the read of many names wait until no renewal to this server is in flight.
+    pub(super) async fn give_way(&self, names: usize) {
+        if names > MAX_PROMPT_READS {
+            with_timeout(MAX_READ_DELAY, self.renewals.wait()).await;
+        }
     }
 }

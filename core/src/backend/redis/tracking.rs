@@ -314,7 +314,7 @@ impl Session<'_> {
         let (mut names, mut is_subscribed) = (vec![first], false);
         let read_forever = async {
             loop {
-                shared.give_way().await;
+                shared.give_way(names.len()).await;
                 let read = self.read(&shared, std::mem::take(&mut names), &mut is_subscribed);
                 timeout(REPLY_TIMEOUT, read).await.ok()??;
                 *backoff = MIN_BACKOFF;
