@@ -9,12 +9,11 @@ from contextlib import ExitStack
 from statistics import median, quantiles
 from typing import Any
 
+import fencelock
 import pymongo
 from growth import start
 from pymongo.collection import Collection
 from rig import Rig
-
-import fencelock
 
 ROUNDS = 15
 HOLDERS = (1, 8)
