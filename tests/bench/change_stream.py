@@ -15,7 +15,7 @@ from growth import start
 from pymongo.collection import Collection
 from rig import Rig
 
-ROUNDS = 15
+ROUNDS = 40
 HOLDERS = (1, 8)
 DOCUMENTS = 500
 # A client watches its lease from an age of 0.25 s.

@@ -182,6 +182,22 @@ async fn g7_no_cursor_remains_if_the_process_ends_right_after_its_release() {
     }
 }
 
+/// Only the reply names the new cursor, so the release must wait for that reply.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g7_a_release_also_kills_a_cursor_that_is_still_opening() {
+    let server = Server::start().await;
+    let client = patient_client(&server.set.url()).await;
+    let data = doc! { "failCommands": ["aggregate"], "blockConnection": true, "blockTimeMS": 1000 };
+    block_in_place(|| server.set.members[0].fail_commands(1, data));
+    let lease = lock(&client, "a", TTL).acquire().await.unwrap();
+    let opening =
+        doc! { "waitForFailPoint": "failCommand", "timesEntered": 1, "maxTimeMS": 60_000 };
+    server.admin(opening).await;
+    lease.release().await.unwrap();
+    assert_eq!(server.metric("commands.killCursors.total").await, 1);
+    server.wait_for_cursors("the end of the cursor", 0).await;
+}
+
 /// The holder's cursor continues where the waiter's has ended, which is at the handover's event.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_cursor_does_not_take_the_past_handover_for_a_loss() {
