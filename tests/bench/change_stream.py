@@ -15,11 +15,11 @@ from growth import start
 from pymongo.collection import Collection
 from rig import Rig
 
-ROUNDS = 40
+ROUNDS = 15
 HOLDERS = (1, 8)
 DOCUMENTS = 500
-# A client watches its lease from an age of 0.25 s.
-WATCH_SECONDS = 0.5
+# A client watches its lease from an age of 2 s.
+WATCH_SECONDS = 2.5
 
 
 def update_singly(stock: Collection[Any]) -> None:

@@ -72,9 +72,14 @@ impl BackendKind {
         !matches!(self, BackendKind::Memory | BackendKind::File)
     }
 
-    /// Returns true if the backend must be asked to [watch](crate::backend::Backend::watch) a lease.
-    pub(crate) fn has_watches(self) -> bool {
-        matches!(self, BackendKind::Redis | BackendKind::MongoDb)
+    /// Returns the age at which the backend must be asked to [watch](crate::backend::Backend::watch) a lease.
+    pub(crate) fn watch_delay(self) -> Option<Duration> {
+        match self {
+            BackendKind::Redis => Some(crate::protocol::timing::WATCH_DELAY),
+            // An open change stream makes each write of the server's other users more expensive.
+            BackendKind::MongoDb => Some(Duration::from_secs(2)),
+            _ => None,
+        }
     }
 
     /// Returns true if the backend has [`release_batch`](crate::backend::Backend::release_batch).

@@ -22,6 +22,7 @@ const TTL: Duration = Duration::from_secs(600);
 const PATIENCE: Duration = Duration::from_secs(3);
 /// An age at which a lease is watched.
 const LONG: Duration = Duration::from_millis(300);
+const LONG_ON_MONGODB: Duration = Duration::from_millis(2_050);
 
 /// Drops each kind of lease with `event`, before and after its watch has begun, and after a renewal.
 async fn check_notice(title: &str, url: &str, event: impl AsyncFn(&str)) {
@@ -31,20 +32,23 @@ async fn check_notice(title: &str, url: &str, event: impl AsyncFn(&str)) {
     if !url.contains("node_layout=plain") {
         kinds.extend([(options.clone().shared(), 1), (options.limit(3), 1)]);
     }
-    let mut times = Vec::new();
+    let (mut times, long) =
+        (Vec::new(), if url.starts_with("mongodb") { LONG_ON_MONGODB } else { LONG });
     for (kind, (options, count)) in kinds.into_iter().enumerate() {
         for round in 0..3 {
             let names = Vec::from_iter((0..count).map(|n| format!("{title}-{kind}-{round}-{n}")));
             let lock = client.lock_all_with(&names, options.clone()).unwrap();
             let lease = lock.acquire().await.unwrap();
-            sleep(LONG * round.min(1)).await;
+            sleep(long * round.min(1)).await;
             if round == 2 {
                 lease.renew().await.unwrap();
                 sleep(ms(50)).await;
             }
             let began = Instant::now();
             event(names.last().unwrap()).await;
-            assert!(timeout(PATIENCE, lease.lost()).await.is_ok(), "{names:?}: no notice");
+            // In the first round, the watch has yet to begin.
+            let limit = if round == 0 { PATIENCE + (long - LONG) } else { PATIENCE };
+            assert!(timeout(limit, lease.lost()).await.is_ok(), "{names:?}: no notice");
             times.extend((round > 0).then(|| began.elapsed()));
         }
     }

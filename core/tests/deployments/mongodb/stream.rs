@@ -198,6 +198,15 @@ async fn g7_a_release_also_kills_a_cursor_that_is_still_opening() {
     server.wait_for_cursors("the end of the cursor", 0).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lease_opens_no_cursor_in_its_first_two_seconds() {
+    let server = Server::start().await;
+    let (client, began) = (patient_client(&server.set.url()).await, Instant::now());
+    let _lease = lock(&client, "a", TTL).acquire().await.unwrap();
+    server.wait_for_cursors("the holder's cursor", 1).await;
+    assert!(began.elapsed() >= ms(2_000));
+}
+
 /// The holder's cursor continues where the waiter's has ended, which is at the handover's event.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_cursor_does_not_take_the_past_handover_for_a_loss() {
@@ -210,7 +219,7 @@ async fn a_new_cursor_does_not_take_the_past_handover_for_a_loss() {
     first.release().await.unwrap();
     let lease = waiter.await.unwrap();
     let renewals = server.metric("commands.update.total").await;
-    sleep(ms(1_000)).await;
+    sleep(ms(3_000)).await;
     server.wait_for_cursors("the holder's cursor", 1).await;
     assert_eq!(server.metric("commands.update.total").await, renewals);
     assert!(rival.force_release("a").await.unwrap());

@@ -3,10 +3,11 @@
 use std::cell::Cell;
 
 use super::*;
+use crate::protocol::timing::WATCH_DELAY;
 
 #[test]
 fn only_a_lease_that_lasts_is_watched_and_its_end_drops_the_watch() {
-    let mut entries = Entries { has_watches: true, ..Entries::default() };
+    let mut entries = Entries { watch_delay: Some(WATCH_DELAY), ..Entries::default() };
     for number in 1..=2 {
         entries.add_lease(&lease(number, LockOptions::new()), at(0));
     }
