@@ -38,15 +38,19 @@ pub(crate) fn open_proxy(world: &Rc<World>) -> String {
     format!("redis://s{INDEX}:{}/", if has_own_port { 7000 } else { 6379 })
 }
 
-/// Passes the requests of one connection on, and holds them back while the primary is away.
+/// Passes the requests of one connection on. While the primary is away, it holds them back, or fails
+/// them in its own words.
 async fn relay(world: Rc<World>, mut socket: Socket, allows_client: bool) {
     let (mut buffer, mut replicated_at) = (Vec::new(), Time::ZERO);
-    let primary = world.servers().primary;
+    let (primary, is_patient) = (world.servers().primary, chance(0.5));
     while socket.read_buf(&mut buffer).await.is_ok_and(|count| count > 0) {
         while let Some(request) = Frame::take_request(&mut buffer) {
             let reply = match request[0].as_str() {
                 "PING" => Frame::Status("PONG".into()),
                 "CLIENT" if !allows_client => Frame::Error("ERR unknown command 'CLIENT'".into()),
+                _ if !is_patient && !world.servers().nodes[primary].is_running() => {
+                    Frame::Error("ERR Connection refused".into())
+                }
                 _ => {
                     while !world.servers().nodes[primary].is_running() {
                         sleep(RETRY_INTERVAL).await;
