@@ -90,7 +90,9 @@ impl Member {
             let reply = with_timeout(limit, self.query()).await;
             let (has_vote, mut state) = (self.has_vote(), self.state());
             if let Some(Ok(view)) = &reply {
-                *state = State { view: Some(view.clone()), ..State::default() };
+                // Queries that have waited for one connection can end in any order.
+                let newer = state.view.take().filter(|it| it.asked_at > view.asked_at);
+                *state = State { view: newer.or(Some(view.clone())), ..State::default() };
             } else {
                 state.failures = if has_vote { 1 } else { MAX_SKIP_FACTOR.min(state.failures + 1) };
                 state.skipped_until = Instant::now().plus(SKIP_TIME * state.failures);

@@ -77,7 +77,7 @@ pub(super) struct Replies {
 pub(super) struct View {
     pub(super) sentinel: ConnectionAddr,
     pub(super) id: Option<String>,
-    asked_at: Instant,
+    pub(super) asked_at: Instant,
     pub(super) primary: ConnectionAddr,
     /// Rises with each failover. `None` if the sentinel only tells the address.
     epoch: Option<u64>,
