@@ -164,10 +164,15 @@ fn dump(redis: &Redis) -> Vec<String> {
     lines.collect()
 }
 
-/// Cuts an error down to its code. The rest names a line of the script.
+/// Cuts an error down to its code. The rest names a line of the script, or depends on the version.
 fn error_code(frame: Frame) -> Frame {
     match frame {
         Frame::Error(text) => Frame::Error(text.split(' ').take(1).collect()),
+        // The test of permissions returns its errors as `COMMAND: error`.
+        Frame::Text(text) if text.contains(": ERR ") => {
+            Frame::Text(text.split(' ').take(2).collect())
+        }
+        Frame::Array(items) => Frame::Array(items.into_iter().map(error_code).collect()),
         other => other,
     }
 }
