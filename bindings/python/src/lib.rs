@@ -23,7 +23,7 @@ mod test_hooks;
 mod wakeup;
 
 use fencelock::Histogram;
-use fencelock::fence::{CONSTRAINT_NAME, Dialect};
+use fencelock::fence::Dialect;
 use fencelock_shared::log::Severity;
 use fencelock_shared::{log, panic, runtime};
 use pyo3::prelude::*;
@@ -59,7 +59,6 @@ mod _native {
         test_hooks::add_to(module)?;
         let bounds: Vec<_> = Histogram::bounds().map(|bound| bound.as_secs_f64()).collect();
         module.add("BUCKETS", bounds)?;
-        module.add("FENCE_CONSTRAINT", CONSTRAINT_NAME)?;
         module.add("__version__", env!("CARGO_PKG_VERSION"))
     }
 

@@ -2,7 +2,6 @@ from typing import Any, final
 
 __all__ = [
     "BUCKETS",
-    "FENCE_CONSTRAINT",
     "Call",
     "Client",
     "Completions",
@@ -18,7 +17,6 @@ __all__ = [
 ]
 
 BUCKETS: list[float]
-FENCE_CONSTRAINT: str
 __version__: str
 
 @final

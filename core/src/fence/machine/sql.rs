@@ -4,7 +4,7 @@
 //! a value, so a driver prepares each statement once.
 //!
 //! No write relies on the table's `CHECK` to reject a lower token, because a generated migration
-//! can lack that constraint. It remains for transactions that users fence by hand.
+//! can lack that constraint. Earlier builds still need it.
 
 use std::borrow::Cow;
 use std::str::FromStr;
