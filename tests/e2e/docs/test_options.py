@@ -51,7 +51,7 @@ def table(of: str) -> dict[str, str]:
 
 def rust(of: str) -> set[str]:
     setters = names(r"pub fn (\w+)\(\s*mut self", code(f"core/src/options/{of.lower()}.rs"))
-    return setters - {"language"}  # only bindings set it
+    return setters - {"language", "variables", "job"}  # only bindings set them
 
 
 def python(of: str) -> set[str]:
