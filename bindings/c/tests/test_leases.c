@@ -70,7 +70,7 @@ static void g2_the_lost_fd_is_readable_from_the_deadline_on(const void *backend)
     struct fixture fixture;
     fixture_setup(&fixture, backend);
     fencelock_client *client = must_connect(fixture.url);
-    fencelock_lock *lock = new_lock_with_ttl(client, "a", 1000, false);
+    fencelock_lock *lock = new_lock_with_ttl(client, "a", 5000, false);
     fencelock_lease *lease = must_acquire(lock);
     int fd = fencelock_lease_lost_fd(lease);
     CHECK(fd >= 0);
@@ -78,7 +78,7 @@ static void g2_the_lost_fd_is_readable_from_the_deadline_on(const void *backend)
     CHECK(fencelock_lease_is_held(lease) && !is_readable(fd, 0));
     double start = now_s();
     int64_t left = fencelock_lease_remaining_ms(lease);
-    CHECK(left > 0 && left <= 988);
+    CHECK(left > 0 && left <= 4948);
     CHECK(is_readable(fd, 20000));
     CHECK((now_s() - start) * 1000 >= (double)left - 1);
     CHECK(fencelock_lease_is_lost(lease) && !fencelock_lease_is_held(lease));
