@@ -241,7 +241,7 @@ impl LockMonitor {
             "aggregate": self.store.collection.as_str(),
             "pipeline": [
                 { "$match": { "_id": { "$in": ids } } },
-                { "$project": { "u": 1, "d": 1, "q": to_raw_document(&document::queue_entries()) } },
+                { "$project": { "u": 1, "d": 1, "q": to_raw_document(&document::entries("$q")) } },
                 { "$project": {
                     "u": 1,
                     "d": 1,

@@ -193,6 +193,36 @@ async fn g2_each_reader_of_a_name_gets_its_own_stored_expiry() {
     assert_only_lost(&fixture, &leases, &replies, &[0]).await;
 }
 
+/// A statement for each reader would rewrite the entries of all readers each time.
+#[tokio::test]
+#[ignore = "needs a server: make test-core"]
+async fn g2_the_readers_of_a_name_share_one_statement_that_revives_none() {
+    let fixture = Fixture::standalone().await;
+    let mut leases = Vec::new();
+    for _ in 0..20 {
+        leases.push(acquire(&fixture, waiter_with_limit("n", 10 * TTL, "", NO_LIMIT)).await);
+    }
+    expire(&fixture, &leases[0]).await;
+    leases[1].token = leases[2].token;
+    for (factor, it) in (20..).zip(&mut leases) {
+        it.ttl = factor * TTL;
+    }
+    let (before, writes) = (fixture.document().await, count_writes(&fixture).await);
+    assert_eq!(renew(&fixture, leases[..2].to_vec()).await, [RenewReply::Lost; 2]);
+    assert_eq!(fixture.document().await, before);
+    let replies = renew(&fixture, leases[..19].to_vec()).await;
+    assert_eq!(count_writes(&fixture).await - writes, 2);
+    assert_only_lost(&fixture, &leases[..19], &replies, &[0, 1]).await;
+    let after = fixture.document().await;
+    for skipped in [0, 1, 19].map(|n| &leases[n].waiter) {
+        assert_eq!(lease(&after, skipped), lease(&before, skipped));
+    }
+    for it in &leases[2..19] {
+        let left = time(lease(&after, &it.waiter), "u") - time(&after, "z");
+        assert_eq!(left, it.ttl.as_millis() as i64);
+    }
+}
+
 #[tokio::test]
 #[ignore = "needs a server: make test-core"]
 async fn g2_a_failed_read_neither_renews_nor_loses_a_lease() {
