@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use mongodb::bson::{Bson, DateTime, Document, RawArrayBuf, RawDocumentBuf, bson, doc, rawdoc};
 
+use super::backlog::Release;
 use super::cooldown;
 use super::document::{self, SCHEMA_VERSION};
 use crate::protocol::messages::{AcquireMode, LockRequest};
@@ -100,49 +101,44 @@ pub(super) fn acquire(waiter: &LockRequest, client: ClientId, mode: AcquireMode)
     })
 }
 
-/// Returns the pipeline that releases a lease or withdraws a waiter. A released lease keeps
-/// blocking other waiters until `cooldown` has passed.
+/// Returns the pipeline that releases these leases of one name, or withdraws these waiters. A
+/// released lease keeps blocking other waiters until its cooldown has passed.
 ///
 /// The statements of a batch share one `$$NOW`, so their handovers get the long claim window.
-pub(super) fn release(
-    waiter: &LockRequest,
-    client: ClientId,
-    tombstone: bool,
-    cooldown: Duration,
-    is_in_batch: bool,
-) -> RawArrayBuf {
-    release_key(owner_key(waiter.owner).into(), client, tombstone, cooldown, is_in_batch)
+pub(super) fn release(all: &[Release], client: ClientId, is_in_batch: bool) -> RawArrayBuf {
+    let key = |it: &Release| owner_key(it.waiter.owner);
+    let parameters = doc! {
+        "_owner": all[0].waiter.owner.to_string(),
+        "_keys": all.iter().map(key).collect::<Bson>(),
+        "_cooldowns": all.iter().map(|it| to_millis(it.cooldown)).collect::<Bson>(),
+        "_tombstones": all.iter().filter(|it| it.tombstone).map(key).collect::<Bson>(),
+    };
+    release_keys(parameters, client, is_in_batch)
 }
 
 /// Returns the pipeline that releases the only lease. The caller's filter must check its owner.
 pub(super) fn release_holder(client: ClientId, is_in_batch: bool) -> RawArrayBuf {
     let key =
         bson!({ "$let": { "vars": { "lease": document::first_holder() }, "in": "$$lease.k" } });
-    release_key(key, client, false, Duration::ZERO, is_in_batch)
+    let parameters = doc! {
+        "_owner": owner_id_from_key(key.clone()), "_keys": [key], "_cooldowns": [0], "_tombstones": [],
+    };
+    release_keys(parameters, client, is_in_batch)
 }
 
-fn release_key(
-    key: Bson,
-    client: ClientId,
-    tombstone: bool,
-    cooldown: Duration,
-    is_in_batch: bool,
-) -> RawArrayBuf {
+fn release_keys(mut parameters: Document, client: ClientId, is_in_batch: bool) -> RawArrayBuf {
     static TEMPLATE: ForkSafeLazy<PipelineTemplate> = ForkSafeLazy::new(|| {
         PipelineTemplate::new(
-            release_and_dequeue_stages(),
-            [add_tombstone_stage(), cooldown::wake_stage()],
+            [release_and_dequeue_stage()],
+            [add_tombstones_stage(), cooldown::wake_stage()],
         )
     });
-    TEMPLATE.with_parameters(to_raw_document(&doc! {
-        "_owner": owner_id_from_key(key.clone()),
-        "_key": key,
+    parameters.extend(doc! {
         "_client": client.to_string(),
-        "_tombstone": tombstone,
-        "_cooldown": to_millis(cooldown),
         "_least_window": if is_in_batch { LONG_CLAIM_WINDOW_MS } else { 0 },
         "_revoke_up_to": 0_i64,
-    }))
+    });
+    TEMPLATE.with_parameters(to_raw_document(&parameters))
 }
 
 /// Returns the pipeline that revokes all leases with a token up to `max_token`, and records them as
@@ -404,60 +400,56 @@ fn dequeue_unless_waiting_stages() -> [Document; 2] {
     ]
 }
 
-/// Returns the stages that remove the caller's queue entry, and either end the caller's lease or
-/// start its cooldown.
-fn release_and_dequeue_stages() -> [Document; 2] {
+/// Returns the stage that removes the callers' queue entries, and either ends each caller's lease
+/// or starts its cooldown.
+fn release_and_dequeue_stage() -> Document {
+    let is_own = doc! { "$in": ["$$this.k", "$_keys"] };
+    let has_own = |keys: &str| doc! { "$size": { "$setIntersection": ["$_keys", keys] } };
+    let cooldown =
+        doc! { "$arrayElemAt": ["$_cooldowns", { "$indexOfArray": ["$_keys", "$$this.k"] }] };
     // To start the cooldown, rename the lease's key from `o<owner>` to `r<owner>`. The former
     // holder can then no longer renew or release the lease, so it stays until it expires.
-    let cooling_down = doc! { "$map": { "input": "$_holders", "as": "e", "in": { "$cond": [
-        { "$eq": ["$$e.k", "$_key"] },
-        { "k": { "$concat": ["r", "$_owner"] }, "v": { "$mergeObjects": [
-            "$$e.v", { "k": "own", "u": { "$add": ["$$NOW", "$_cooldown"] } },
-        ] } },
-        "$$e",
-    ] } } };
-    [
-        doc! { "$set": {
-            "_holds": { "$in": ["$_key", "$_holders.k"] },
-            "_queued": { "$in": ["$_key", "$_queue.k"] },
-            "_queue": without_own_entry("$_queue"),
-            "_receipt": { "$max": { "$map": { "input": "$_holders", "as": "e", "in": { "$cond": [
-                { "$and": [{ "$eq": ["$$e.k", "$_key"] }, { "$lt": ["$$e.v.t", "$l"] }] },
-                "$$e.v.t",
-                null,
-            ] } } } },
+    let cooling_down = doc! {
+        "k": { "$concat": ["r", owner_id_from_key("$$this.k")] },
+        "v": { "$mergeObjects": ["$$this.v", { "k": "own", "u": { "$add": ["$$NOW", &cooldown] } }] },
+    };
+    let remaining = doc! { "$map": { "input": "$_holders", "in": {
+        "$cond": [&is_own, { "$cond": [cooldown, cooling_down, null] }, "$$this"],
+    } } };
+    doc! { "$set": {
+        "_holds": has_own("$_holders.k"),
+        "_queued": has_own("$_queue.k"),
+        "_queue": { "$filter": { "input": "$_queue", "cond": { "$not": &is_own } } },
+        "_holders": { "$filter": { "input": remaining, "cond": "$$this" } },
+        "_receipts": { "$filter": {
+            "input": "$_holders", "cond": { "$and": [{ "$lt": ["$$this.v.t", "$l"] }, is_own] },
         } },
-        doc! { "$set": { "_holders": switch_expression([
-            ("$_cooldown", cooling_down.into()),
-            ("$_holds", without_own_entry("$_holders").into()),
-        ], "$_holders".into()) } },
-    ]
+    } }
 }
 
-/// Returns the stage that adds a tombstone for the caller's owner id, either on request or as proof
+/// Returns the stage that adds a tombstone for a caller's owner id, either on request or as proof
 /// that the lease was released.
 ///
 /// The field `l` stores the highest token that was lost, so a lease with a higher token must have
 /// been released. A lease with a lower token could have ended either way, so its release stores the
 /// token in a tombstone as a receipt.
-fn add_tombstone_stage() -> Document {
-    let expiry = doc! { "$add": ["$$NOW", TOMBSTONE_TTL_MS] };
+fn add_tombstones_stage() -> Document {
+    let tombstones = |input: Bson, key: &str, token: Bson| {
+        let expiry = doc! { "$add": ["$$NOW", TOMBSTONE_TTL_MS] };
+        doc! { "$map": { "input": input, "in": { "o": owner_id_from_key(key), "t": token, "e": expiry } } }
+    };
+    let requested = bson!({ "$setDifference": ["$_tombstones", "$_receipts.k"] });
+    let all = doc! { "$concatArrays": [
+        "$x",
+        tombstones(requested, "$$this", Bson::Null),
+        tombstones("$_receipts".into(), "$$this.k", "$$this.v.t".into()),
+    ] };
     doc! { "$set": {
-        "x": { "$cond": [
-            { "$or": ["$_tombstone", "$_receipt"] },
-            { "$slice": [
-                { "$concatArrays": [
-                    "$x",
-                    [{ "o": "$_owner", "t": "$_receipt", "e": expiry }],
-                ] },
-                -MAX_TOMBSTONES,
-            ] },
-            "$x",
-        ] },
+        "x": { "$slice": [all, -MAX_TOMBSTONES] },
         "_changed": { "$or": [
             "$_holds",
             "$_queued",
-            "$_tombstone",
+            { "$ne": ["$_tombstones", []] },
             { "$ne": ["$_expired", []] },
             { "$gt": ["$_admitted", 0] },
         ] },
@@ -468,11 +460,11 @@ fn add_tombstone_stage() -> Document {
 /// nothing changed, the document stays identical, so the server skips the write.
 fn save_state_stages() -> [Document; 3] {
     #[rustfmt::skip]
-    const TEMPORARY_FIELDS: [&str; 29] = [
-        "_owner", "_key", "_client", "_ttl", "_limit", "_meta", "_poll", "_try", "_tombstone",
-        "_cooldown", "_revoke_up_to", "_holders", "_queue", "_expired", "_holds", "_queued",
+    const TEMPORARY_FIELDS: [&str; 30] = [
+        "_owner", "_key", "_client", "_ttl", "_limit", "_meta", "_poll", "_try", "_tombstones",
+        "_cooldowns", "_revoke_up_to", "_holders", "_queue", "_expired", "_holds", "_queued",
         "_gone", "_live", "_count", "_min_limit", "_token", "_admitted", "_granted", "_changed",
-        "_receipt", "_window", "_rejected", "_least_window", "_revoke_only",
+        "_receipts", "_keys", "_window", "_rejected", "_least_window", "_revoke_only",
     ];
     let changed = |value: Bson, field: &str| doc! { "$cond": ["$_changed", value, field] };
     let first = |waiters: Bson, then: Document| {

@@ -4,34 +4,58 @@
 //! grows with the square of the number of concurrent updates.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use super::backlog::Entry;
 use crate::name::Name;
 
 /// The most updates of one lock in flight. A single one would leave a distant server idle.
 const MAX_IN_FLIGHT: usize = 4;
 
-/// A semaphore for each lock name in use.
+/// The state of each lock name in use.
 #[derive(Default)]
-pub(super) struct Throttle(Mutex<HashMap<Name, Weak<Semaphore>>>);
+pub(super) struct Throttle(Mutex<HashMap<Name, Weak<Updates>>>);
 
-impl Throttle {
-    /// Waits for a permit, which lasts until the result is dropped.
-    pub(super) async fn permit(&self, name: &Name) -> Option<OwnedSemaphorePermit> {
-        self.semaphore(name).acquire_owned().await.ok()
+/// The updates of one lock.
+pub(super) struct Updates {
+    semaphore: Arc<Semaphore>,
+    /// The releases that wait for a permit; see `group.rs`.
+    waiting: Mutex<Vec<Entry>>,
+}
+
+/// The right to send one update, until this value is dropped.
+pub(super) struct Permit {
+    _permit: Option<OwnedSemaphorePermit>,
+    _updates: Arc<Updates>,
+}
+
+impl Updates {
+    pub(super) async fn permit(self: Arc<Self>) -> Permit {
+        Permit { _permit: self.semaphore.clone().acquire_owned().await.ok(), _updates: self }
     }
 
-    fn semaphore(&self, name: &Name) -> Arc<Semaphore> {
+    pub(super) fn waiting(&self) -> MutexGuard<'_, Vec<Entry>> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Throttle {
+    pub(super) async fn permit(&self, name: &Name) -> Permit {
+        self.updates(name).permit().await
+    }
+
+    pub(super) fn updates(&self, name: &Name) -> Arc<Updates> {
         let mut names = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         names.get(name).and_then(Weak::upgrade).unwrap_or_else(|| {
             if names.len() == names.capacity() {
-                names.retain(|_, semaphore| semaphore.strong_count() > 0);
+                names.retain(|_, updates| updates.strong_count() > 0);
             }
             let semaphore = Arc::new(Semaphore::new(MAX_IN_FLIGHT));
-            names.insert(name.clone(), Arc::downgrade(&semaphore));
-            semaphore
+            let updates = Arc::new(Updates { semaphore, waiting: Mutex::default() });
+            names.insert(name.clone(), Arc::downgrade(&updates));
+            updates
         })
     }
 }

@@ -1,5 +1,7 @@
 //! Tests for several leases of one name, and for the cooldown after a release.
 
+use futures_util::future::join_all;
+
 use super::*;
 use crate::LockState;
 use crate::diagnostics::info::LockInfo;
@@ -264,4 +266,52 @@ async fn g8_a_dead_holder_fails_no_release_of_a_healthy_one() {
         assert_eq!(reply.unwrap(), ReleaseReply::Unknown);
         assert_eq!(fixture.release(&newer, newer_token).await, ReleaseReply::Lost);
     }
+}
+
+/// The first four releases go alone, so the special ones come last.
+#[tokio::test]
+#[ignore = "needs a server: make test-core"]
+async fn g8_releases_of_one_name_share_an_update_and_keep_their_own_outcomes() {
+    let fixture = Fixture::standalone().await;
+    let (stays, _) = fixture.hold_limited(NO_LIMIT).await;
+    let mut leases = Vec::new();
+    for _ in 0..40 {
+        leases.push(fixture.hold_limited(NO_LIMIT).await);
+    }
+    let (cooling, unknown, lost, with_tombstone) = (30, 31, 35, 38);
+    for n in [unknown, lost] {
+        fixture.set_expiry_of(&leases[n].0, -1).await;
+    }
+    let mut expected = [ReleaseReply::Released; 40];
+    (expected[unknown], expected[lost]) = (ReleaseReply::Unknown, ReleaseReply::Lost);
+    // The second round repeats each release, as after a lost reply.
+    for _ in 0..2 {
+        let before = count_writes(&fixture).await;
+        let replies = leases.iter().enumerate().map(|(n, (holder, token))| {
+            let cooldown = if n == cooling { 20 * TTL } else { Duration::ZERO };
+            fixture.mongo.release_with_cooldown(holder, *token, n == with_tombstone, cooldown)
+        });
+        assert_eq!(Vec::from_iter(join_all(replies).await.into_iter().flatten()), expected);
+        assert_eq!(count_writes(&fixture).await - before, 5);
+        assert_eq!(fixture.holders().await, owners(&[&stays, &leases[cooling].0]));
+    }
+    assert_eq!(fixture.enqueue(&leases[with_tombstone].0).await, AcquireReply::Full);
+    expect_granted(fixture.enqueue(&leases[with_tombstone + 1].0).await);
+}
+
+#[tokio::test]
+#[ignore = "needs a server: make test-core"]
+async fn g7_withdrawals_of_one_name_share_an_update_that_admits_the_next_waiter() {
+    let fixture = Fixture::standalone().await;
+    let (reader, _) = fixture.hold_limited(NO_LIMIT).await;
+    let mut writers = Vec::new();
+    for _ in 0..20 {
+        writers.push(fixture.queue_limited(1).await);
+    }
+    let behind = fixture.queue_limited(NO_LIMIT).await;
+    let before = count_writes(&fixture).await;
+    join_all(writers.iter().map(|it| fixture.withdraw(it))).await;
+    assert_eq!(count_writes(&fixture).await - before, 5);
+    assert_eq!(fixture.holders().await, owners(&[&reader, &behind]));
+    assert!(fixture.queue().await.is_empty());
 }

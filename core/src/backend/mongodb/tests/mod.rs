@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
+use futures_util::StreamExt;
 use mongodb::Collection;
 use mongodb::bson::{Bson, DateTime, Document, doc};
 
@@ -252,6 +253,13 @@ impl Drop for Fixture {
             drop(runtime.spawn(async move { drop(raw.drop().await) }));
         }
     }
+}
+
+/// Returns the number of statements that have written to the collection.
+async fn count_writes(fixture: &Fixture) -> u64 {
+    let stats = fixture.raw.aggregate([doc! { "$collStats": { "latencyStats": {} } }]).await;
+    let stats = stats.unwrap().next().await.unwrap().unwrap();
+    number(stats.get_document("latencyStats").unwrap().get_document("writes").unwrap(), "ops")
 }
 
 fn url(variable: &str) -> String {

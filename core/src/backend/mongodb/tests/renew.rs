@@ -2,7 +2,7 @@
 
 use fencelock_testkit::mongodb::MongoServer;
 use fencelock_testkit::proxy::Proxy;
-use futures_util::{StreamExt, poll};
+use futures_util::poll;
 
 use super::*;
 use crate::protocol::messages::NO_LIMIT;
@@ -35,13 +35,6 @@ async fn expire(fixture: &Fixture, lease: &Renewal) {
     let end = format!("h.o{}.u", lease.waiter.owner);
     let pipeline = vec![doc! { "$set": { end: { "$subtract": ["$$NOW", 1] } } }];
     fixture.raw.update_one(doc! { "_id": lease.waiter.name.as_str() }, pipeline).await.unwrap();
-}
-
-/// Returns the number of statements that have written to the collection.
-async fn count_writes(fixture: &Fixture) -> u64 {
-    let stats = fixture.raw.aggregate([doc! { "$collStats": { "latencyStats": {} } }]).await;
-    let stats = stats.unwrap().next().await.unwrap().unwrap();
-    number(stats.get_document("latencyStats").unwrap().get_document("writes").unwrap(), "ops")
 }
 
 /// Asserts that the leases at the indexes `lost` are lost, and that each other lease has a deadline
