@@ -27,6 +27,8 @@ use crate::token::Token;
 const CACHE_SIZE: usize = 4096;
 /// The bit of a cache entry that is set if the lock was contended.
 const CONTENDED_BIT: u64 = 1;
+/// The bit that is also set if the updates of `contended.rs` will probably match.
+const QUEUE_BIT: u64 = 2;
 
 /// A cache of exclusive locks that recently had no contention, and so can try the fast path. A
 /// stale entry only costs one extra command.
@@ -49,32 +51,39 @@ impl UncontendedCache {
     /// Returns true if the lock was contended, and no release has found it without waiters since.
     pub(super) fn is_contended(&self, name: &Name) -> bool {
         let (entry, fingerprint) = self.entry_and_fingerprint(name);
-        entry.load(Ordering::Relaxed) == fingerprint | CONTENDED_BIT
+        entry.load(Ordering::Relaxed) & !QUEUE_BIT == fingerprint | CONTENDED_BIT
+    }
+
+    /// Returns true if the last claim or handover of this lock has left a waiter in its queue.
+    pub(super) fn has_queue(&self, name: &Name) -> bool {
+        let (entry, fingerprint) = self.entry_and_fingerprint(name);
+        entry.load(Ordering::Relaxed) == fingerprint | CONTENDED_BIT | QUEUE_BIT
+    }
+
+    /// Marks a lock as contended, and records if it has a queue.
+    pub(super) fn set_has_queue(&self, name: &Name, has_queue: bool) {
+        let (entry, fingerprint) = self.entry_and_fingerprint(name);
+        let queue_bit = if has_queue { QUEUE_BIT } else { 0 };
+        entry.store(fingerprint | CONTENDED_BIT | queue_bit, Ordering::Relaxed);
     }
 
     /// Disables the fast path for a lock that is contended.
     pub(super) fn mark_contended(&self, name: &Name) {
-        let (entry, fingerprint) = self.entry_and_fingerprint(name);
-        entry.store(fingerprint | CONTENDED_BIT, Ordering::Relaxed);
+        self.set_has_queue(name, self.has_queue(name));
     }
 
     /// Records a release that left no waiters, which enables the fast path for this lock. After
     /// contention, it takes two such releases to enable it again.
     pub(super) fn record_uncontended_release(&self, name: &Name) {
         let (entry, fingerprint) = self.entry_and_fingerprint(name);
-        let next = if entry.load(Ordering::Relaxed) == fingerprint | CONTENDED_BIT {
-            0
-        } else {
-            fingerprint
-        };
-        entry.store(next, Ordering::Relaxed);
+        entry.store(if self.is_contended(name) { 0 } else { fingerprint }, Ordering::Relaxed);
     }
 
     fn entry_and_fingerprint(&self, name: &Name) -> (&AtomicU64, u64) {
         let hash = self.hasher.hash_one(name);
         // Set the top bit so that a fingerprint is never zero, which means an empty entry. Clear
-        // the lowest bit, which is reserved for `CONTENDED_BIT`.
-        (&self.entries[hash as usize % CACHE_SIZE], (hash | 1 << 63) & !CONTENDED_BIT)
+        // the lowest bits, which are reserved for the flags.
+        (&self.entries[hash as usize % CACHE_SIZE], (hash | 1 << 63) & !(CONTENDED_BIT | QUEUE_BIT))
     }
 }
 
@@ -114,12 +123,18 @@ impl MongoDbInner {
             format!("h.{key}.k"): "hand",
             "$expr": { "$gt": [format!("$h.{key}.u"), "$$NOW"] },
         });
-        let fields = rawdoc! { "token": format!("$h.{key}.t") };
+        let next_limit = to_raw_document(&document::with_first_entry("$q", "$$first.v.n"));
+        let fields = rawdoc! { "token": format!("$h.{key}.t"), "next_limit": next_limit };
         let timeout = self.request_timeout_for(waiter.ttl);
-        let found = self
-            .store
-            .find_and_modify(filter, claim_pipeline(&key), false, fields, timeout)
-            .await?;
+        let pipeline = match waiter.limit {
+            1 => exclusive_claim_pipeline(&key, waiter),
+            _ => claim_pipeline(&key),
+        };
+        let found = self.store.find_and_modify(filter, pipeline, false, fields, timeout).await?;
+        if let Some(found) = &found {
+            let is_next_exclusive = found.get_i64("next_limit").is_ok_and(|limit| limit == 1);
+            self.uncontended.set_has_queue(&waiter.name, waiter.limit == 1 && is_next_exclusive);
+        }
         let token = found.and_then(|found| u64::try_from(found.get_i64("token").ok()?).ok());
         Ok(token.and_then(Token::new))
     }
@@ -136,6 +151,9 @@ impl MongoDbInner {
         let statement = rawdoc! { "q": to_raw_document(&filter), "u": release_pipeline() };
         let timeout = self.request_timeout_for(waiter.ttl);
         let write = self.store.update_batch(RawArrayBuf::from_iter([statement]), timeout).await?;
+        if write.matched == 0 {
+            self.uncontended.mark_contended(&waiter.name);
+        }
         Ok(write.matched == 1)
     }
 }
@@ -179,6 +197,20 @@ pub(super) fn grant_stage(waiter: &LockRequest, client: ClientId) -> RawDocument
         "z": "$$NOW",
         "purge": purge_date(until.into()),
     } })
+}
+
+/// Returns a single stage that claims a reservation which is the lock's only lease.
+fn exclusive_claim_pipeline(key: &str, waiter: &LockRequest) -> RawArrayBuf {
+    let end = doc! { "$add": ["$$NOW", to_millis(waiter.ttl)] };
+    let until = doc! { "$max": [format!("$h.{key}.u"), end] };
+    single_set_stage_pipeline(doc! {
+        format!("h.{key}.k"): "own",
+        format!("h.{key}.u"): &until,
+        "u": &until,
+        "w": "",
+        "z": "$$NOW",
+        "purge": purge_date(until.into()),
+    })
 }
 
 /// Returns a short pipeline that claims a reservation. It also restarts the claim window of the

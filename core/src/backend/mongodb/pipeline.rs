@@ -85,7 +85,6 @@ pub(super) fn acquire(waiter: &LockRequest, client: ClientId, mode: AcquireMode)
     static TEMPLATE: ForkSafeLazy<PipelineTemplate> = ForkSafeLazy::new(|| {
         PipelineTemplate::new(enqueue_stages(), dequeue_unless_waiting_stages())
     });
-    let window = if waiter.missed_claim { LONG_CLAIM_WINDOW_MS } else { MAX_CLAIM_WINDOW_MS };
     TEMPLATE.with_parameters(rawdoc! {
         "_owner": waiter.owner.to_string(),
         "_key": owner_key(waiter.owner),
@@ -96,9 +95,14 @@ pub(super) fn acquire(waiter: &LockRequest, client: ClientId, mode: AcquireMode)
         "_meta": { "$literal": waiter.metadata.to_string() },
         "_poll": mode == AcquireMode::Poll,
         "_try": mode == AcquireMode::Try,
-        "_window": window,
+        "_window": claim_window(waiter),
         "_revoke_up_to": 0_i64,
     })
+}
+
+/// Returns the longest time for which the lock stays reserved for this waiter.
+pub(super) fn claim_window(waiter: &LockRequest) -> i64 {
+    if waiter.missed_claim { LONG_CLAIM_WINDOW_MS } else { MAX_CLAIM_WINDOW_MS }
 }
 
 /// Returns the pipeline that releases these leases of one name, or withdraws these waiters. A
@@ -373,6 +377,11 @@ fn live_waiters() -> Document {
     doc! { "$filter": { "input": "$_queue", "as": "e", "cond": alive } }
 }
 
+/// Returns an expression that names an entry in the format of the field `n`.
+pub(super) fn waiter_reference(entry: &str) -> Document {
+    doc! { "$concat": [format!("{entry}.v.c"), ":", owner_id_from_key(format!("{entry}.k"))] }
+}
+
 /// Returns an expression that names these entries in the format of the field `w`.
 pub(super) fn waiter_references(entries: Document) -> Document {
     doc! { "$reduce": { "input": entries, "initialValue": "", "in": {
@@ -471,7 +480,7 @@ fn save_state_stages() -> [Document; 3] {
         let first = doc! { "$arrayElemAt": [waiters, 0] };
         doc! { "$let": { "vars": { "first": first }, "in": then } }
     };
-    let name = doc! { "$concat": ["$$first.v.c", ":", owner_id_from_key("$$first.k")] };
+    let name = waiter_reference("$$first");
     let first_expiry = first(live_waiters().into(), waiter_expiry("$$first.v"));
     let queue_is_empty = doc! { "$eq": ["$_queue", []] };
     let has_no_room = doc! { "$gte": [{ "$size": "$_holders" }, min_holder_limit()] };
@@ -517,7 +526,7 @@ fn min_holder_limit() -> Document {
 }
 
 /// Returns an expression for the time at which a waiter expires unless it polls the server again.
-fn waiter_expiry(waiter: &str) -> Document {
+pub(super) fn waiter_expiry(waiter: &str) -> Document {
     doc! { "$add": [
         format!("{waiter}.s"),
         { "$min": [format!("{waiter}.ttl"), MAX_WAITER_TTL_MS] },

@@ -32,6 +32,7 @@ mod acquire;
 mod admin;
 mod backlog;
 mod batch;
+mod contended;
 mod fast_path;
 mod foreign;
 mod handover;
