@@ -9,6 +9,7 @@ use futures_util::future::join_all;
 
 use super::ZooKeeperInner;
 use super::error::RequestError;
+use super::handover::marker_operations;
 use super::heartbeat::Heartbeat;
 use super::node::{LockNode, RETRY_DELAY};
 use super::session::Operation;
@@ -66,18 +67,25 @@ impl ZooKeeperInner {
 /// Returns true if a transaction is known to have deleted all nodes.
 async fn delete_together(heartbeat: &Heartbeat, nodes: &[Arc<LockNode>]) -> bool {
     let paths = nodes.iter().filter_map(|node| node.path());
-    let deletes = Vec::from_iter(paths.map(|path| Operation::Delete(path.to_owned())));
+    let marked = nodes.iter().filter(|node| node.needs_marker.load(Ordering::Acquire));
+    let marked = marked.filter_map(|node| node.path());
+    // A marker repeats its node's path twice. A waiter that sees no marker lists the directory.
+    let all_paths = paths.clone().chain(marked.clone().flat_map(|path| [path; 2]));
+    let has_room = heartbeat.session.count_fitting(all_paths.clone()) == all_paths.count();
+    let mut operations = Vec::from_iter(marked.filter(|_| has_room).flat_map(marker_operations));
+    let first_node = operations.len();
+    operations.extend(paths.map(|path| Operation::Delete(path.to_owned())));
     let set_sent = |is_sent| {
         nodes
             .iter()
             .for_each(|it| it.delete_sent_before_deadline.store(is_sent, Ordering::Release));
     };
     let mut tried_before = false;
-    while !deletes.is_empty() && heartbeat.session.wait_until_connected().await.is_ok() {
+    while !operations.is_empty() && heartbeat.session.wait_until_connected().await.is_ok() {
         let sent = Instant::now();
         let has_tried = tried_before || sent < heartbeat.deadline();
         set_sent(has_tried);
-        match heartbeat.session.commit(&deletes).await {
+        match heartbeat.session.commit(&operations).await {
             Ok(_) => {
                 heartbeat.record_write(sent);
                 return true;
@@ -86,7 +94,7 @@ async fn delete_together(heartbeat: &Heartbeat, nodes: &[Arc<LockNode>]) -> bool
             Err((_, RequestError::SessionEnded)) => break,
             Err((index, _)) => {
                 // If the first node still exists, no earlier attempt can explain a missing node.
-                set_sent(tried_before && index.is_none_or(|index| index == 0));
+                set_sent(tried_before && index.is_none_or(|index| index <= first_node));
                 break;
             }
         }

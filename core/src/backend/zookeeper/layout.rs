@@ -36,23 +36,36 @@ pub(super) fn node_name(path: &str) -> &str {
 /// Parses a waiter's limit from its node name. Other libraries' nodes are treated as exclusive,
 /// except for their read locks.
 pub(super) fn parse_limit(node: &str) -> u32 {
-    let name = node.get(..node.len().saturating_sub(SEQUENCE_DIGITS)).unwrap_or(node);
+    let name = without_number(node);
     if name.ends_with("__READ__") || name.ends_with("__rlock__") {
         return NO_LIMIT;
     }
-    let stem = ["-lock-", "__lock__", "-__WRIT__"].iter().find_map(|end| name.strip_suffix(end));
-    // In fencelock's node names, the tag that encodes the limit follows a 32-digit owner id.
-    // Curator's names have a hyphenated UUID there, which doesn't parse as an owner id, so they
-    // yield no tag.
-    let tag = stem.and_then(|name| {
-        let (owner, tag) = name.strip_prefix("_c_").unwrap_or(name).split_at_checked(32)?;
-        owner.parse::<OwnerId>().ok().map(|_| tag)
-    });
-    match tag {
+    match parse_tag(name) {
         Some("-shared") => NO_LIMIT,
         Some(tag) => tag.strip_prefix("-of").and_then(|n| n.parse().ok()).unwrap_or(1),
         None => 1,
     }
+}
+
+/// Returns true if fencelock could have given this name to an exclusive waiter, and no later node
+/// can get it.
+pub(super) fn is_exclusive_with_owner_id(node: &str) -> bool {
+    parse_tag(without_number(node)) == Some("")
+}
+
+fn without_number(node: &str) -> &str {
+    node.get(..node.len().saturating_sub(SEQUENCE_DIGITS)).unwrap_or(node)
+}
+
+fn parse_tag(name: &str) -> Option<&str> {
+    let stem = ["-lock-", "__lock__", "-__WRIT__"].iter().find_map(|end| name.strip_suffix(end));
+    // In fencelock's node names, the tag that encodes the limit follows a 32-digit owner id.
+    // Curator's names have a hyphenated UUID there, which doesn't parse as an owner id, so they
+    // yield no tag.
+    stem.and_then(|name| {
+        let (owner, tag) = name.strip_prefix("_c_").unwrap_or(name).split_at_checked(32)?;
+        owner.parse::<OwnerId>().ok().map(|_| tag)
+    })
 }
 
 /// The content of a waiter's node. It never changes, because a change would wake the next waiter.

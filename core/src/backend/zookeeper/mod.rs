@@ -49,6 +49,7 @@ mod error;
 mod escape;
 mod followers;
 mod guarantees;
+mod handover;
 mod heartbeat;
 mod inspect;
 mod layout;

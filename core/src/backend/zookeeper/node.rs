@@ -13,13 +13,15 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::address::Root;
+use super::connection::WatchEvent;
 use super::containers::Containers;
 use super::create::Creation;
 use super::error::RequestError;
+use super::handover::{HandoverWatches, find_giver, marker_operations};
 use super::heartbeat::Heartbeat;
-use super::layout::{NodeData, node_name, node_name_prefix};
+use super::layout::{NodeData, is_exclusive_with_owner_id, node_name, node_name_prefix};
 use super::sequence::{NextNumber, QueuePosition, queue_position};
-use super::session::Session;
+use super::session::{Operation, Session};
 use crate::backend::EventSink;
 use crate::options::NodeLayout;
 use crate::protocol::messages::{AcquireMode, LockRequest, ReleaseReply};
@@ -75,6 +77,9 @@ pub(super) struct LockNode {
     heartbeat: OnceLock<Weak<Heartbeat>>,
     /// True if a delete request was sent before the session's deadline, while the lease was valid.
     pub(super) delete_sent_before_deadline: AtomicBool,
+    /// True if the release has a [marker](super::handover), because this node got an exclusive lease
+    /// next to other nodes. A marker uses up a sequence number, which a lone client wants to predict.
+    pub(super) needs_marker: AtomicBool,
     /// Locked while a batch or the node's task deletes the node, so that only one of them does.
     pub(super) is_deleted_by_batch: Arc<tokio::sync::Mutex<bool>>,
 }
@@ -93,6 +98,7 @@ impl LockNode {
             czxid: OnceLock::new(),
             heartbeat: OnceLock::new(),
             delete_sent_before_deadline: AtomicBool::new(false),
+            needs_marker: AtomicBool::new(false),
             is_deleted_by_batch: Arc::default(),
         }
     }
@@ -280,16 +286,21 @@ impl NodeTask<'_> {
             let _ = self.node.czxid.set(stat.czxid);
         }
         self.heartbeat.register_node(self.node);
-        let mut was_alone = None;
+        let (mut was_alone, mut handover) = (None, None);
         let outcome = tokio::select! {
             biased;
             () = self.node.releasing.cancelled() => None,
             () = self.node.deleted_externally.cancelled() => Some(WaitOutcome::NodeDeleted),
-            outcome = self.wait_for_grant(&path, children, &mut was_alone) => Some(outcome),
+            outcome = self.wait_for_grant(&path, children, &mut was_alone, &mut handover) => {
+                Some(outcome)
+            }
         };
         let is_full = matches!(outcome, Some(WaitOutcome::CounterExhausted));
         let final_state = match outcome {
             Some(WaitOutcome::Granted) => {
+                let needs_marker =
+                    was_alone == Some(false) && is_exclusive_with_owner_id(node_name(&path));
+                self.node.needs_marker.store(needs_marker, Ordering::Release);
                 self.set_state(NodeState::Granted(token));
                 tokio::select! {
                     biased;
@@ -347,6 +358,7 @@ impl NodeTask<'_> {
         path: &str,
         mut listed: Option<Vec<String>>,
         was_alone: &mut Option<bool>,
+        handover: &mut Option<HandoverWatches>,
     ) -> WaitOutcome {
         let own_name = node_name(path);
         let mut watches: Vec<(String, Pin<Box<_>>)> = Vec::new();
@@ -371,6 +383,9 @@ impl NodeTask<'_> {
                 }
             };
             was_alone.get_or_insert(children == [own_name]);
+            // A watch can't tell a plain node from a successor with the same path.
+            let is_plain = self.layout.naming == NodeLayout::Plain;
+            let giver = find_giver(own_name, &children).filter(|_| !is_plain);
             match queue_position(own_name, children) {
                 QueuePosition::Granted => return WaitOutcome::Granted,
                 QueuePosition::Missing => return WaitOutcome::NodeDeleted,
@@ -382,6 +397,14 @@ impl NodeTask<'_> {
                     self.set_state(NodeState::Queued);
                     // Drop the watches on nodes that no longer block this waiter.
                     watches.retain(|(child, _)| children.contains(child));
+                    if let Some(giver) = giver {
+                        let giver = format!("{}/{giver}", self.directory);
+                        match self.wait_for_handover(giver, path, handover).await {
+                            Ok(true) => return WaitOutcome::Granted,
+                            Ok(false) => continue,
+                            Err(error) => return WaitOutcome::Rejected(error),
+                        }
+                    }
                     for child in children {
                         if !watches.iter().any(|(watched, _)| *watched == child) {
                             let path = format!("{}/{child}", self.directory);
@@ -400,6 +423,27 @@ impl NodeTask<'_> {
                 }
             }
         }
+    }
+
+    /// Waits until the node `giver` is deleted. Returns true if that has given the lock to the node
+    /// at `path`, and false if only a listing can tell.
+    async fn wait_for_handover(
+        &self,
+        giver: String,
+        path: &str,
+        watches: &mut Option<HandoverWatches>,
+    ) -> Result<bool, RequestError> {
+        match self.session().watch(&giver).await {
+            Ok((true, watch)) => {
+                *watches = HandoverWatches::set(self.session(), &giver, path).await;
+                if watch.event().await == WatchEvent::Deleted {
+                    return Ok(watches.as_mut().is_some_and(HandoverWatches::prove_grant));
+                }
+            }
+            Ok((false, _)) => return Ok(false),
+            Err(_) => {}
+        }
+        self.wait_until_deleted(giver).await.map(|()| false)
     }
 
     /// Checks a long lease as soon as its node may be gone. After a failure, a heartbeat finds a loss.
@@ -433,7 +477,7 @@ impl NodeTask<'_> {
                 Err(RequestError::SessionEnded) => return pending().await,
                 Err(error) => return Err(error),
             };
-            if watch.wait_for_deletion().await {
+            if watch.event().await == WatchEvent::Deleted {
                 return Ok(());
             }
         }
@@ -482,10 +526,23 @@ impl NodeTask<'_> {
         // arrives. `run_task` then uses the flag to decide if the lease was released or lost.
         let in_time = sent < self.heartbeat.deadline();
         self.node.delete_sent_before_deadline.fetch_or(in_time, Ordering::AcqRel);
-        let result = self.session().delete(path).await;
+        let result = self.send_delete(path).await;
         if matches!(result, Ok(()) | Err(RequestError::NoNode)) {
             self.heartbeat.record_write(sent);
         }
         result
+    }
+
+    async fn send_delete(&self, path: &str) -> Result<(), RequestError> {
+        if self.node.needs_marker.load(Ordering::Acquire) {
+            let mut operations = Vec::from(marker_operations(path));
+            operations.push(Operation::Delete(path.to_owned()));
+            match self.session().commit(&operations).await {
+                // A quota or a missing permission may forbid only the marker.
+                Err((Some(_), error)) if error != RequestError::NoNode => {}
+                result => return result.map(drop).map_err(|(_, error)| error),
+            }
+        }
+        self.session().delete(path).await
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use fencelock_testkit::zookeeper::ZooKeeperProxy;
+use fencelock_testkit::zookeeper::{Frame, Op, ZooKeeperProxy};
 use zookeeper_client as zk;
 
 use super::ZooKeeper;
@@ -31,6 +31,7 @@ mod batch;
 mod containers;
 mod deadlines;
 mod followers;
+mod handover;
 mod limits;
 mod lost_replies;
 mod plain;
@@ -142,6 +143,17 @@ impl Fixture {
         let waiter = waiter(ttl);
         expect_queued(self.enqueue(&waiter).await);
         waiter
+    }
+
+    /// Waits until the server has confirmed `count` more watches.
+    async fn wait_for_watches(&self, count: usize) {
+        let mut replies = 0;
+        wait_until("the watches", || {
+            let log = self.proxy.take_frames();
+            replies += log.iter().filter(|frame| **frame == Frame::Reply(Op::Exists)).count();
+            std::future::ready(replies >= count)
+        })
+        .await;
     }
 
     /// Polls until this waiter gets the lock.

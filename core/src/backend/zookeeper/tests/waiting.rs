@@ -6,17 +6,13 @@ use super::*;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a server: make test-core"]
-async fn g4_a_waiter_whose_predecessor_is_gone_sends_one_request() {
+async fn g4_a_waiter_behind_a_holder_that_was_alone_sends_one_request() {
     let fixture = Fixture::new().await;
     let other = fixture.other_client().await;
     let holder = waiter(TTL);
     expect_granted(other.acquire(&holder, AcquireMode::Enqueue).await.unwrap());
     let waiting = fixture.add_waiter(TTL).await;
-    wait_until("the watch", || async {
-        fixture.proxy.take_frames().contains(&Frame::Reply(Op::Exists))
-    })
-    .await;
-    fixture.proxy.take_frames();
+    fixture.wait_for_watches(3).await;
     other.release(&holder, None, false).await.unwrap();
     fixture.poll_until_granted(&waiting).await;
     assert_eq!(fixture.proxy.take_requests(), [Op::List]);
@@ -55,19 +51,10 @@ async fn g1_a_waiter_whose_predecessor_withdraws_waits_for_the_holder() {
     let (holder, _) = fixture.hold(TTL).await;
     let between = fixture.add_waiter(TTL).await;
     let last = fixture.add_waiter(TTL).await;
-    let watches = async |count| {
-        let mut replies = 0;
-        wait_until("the watches", || {
-            let log = fixture.proxy.take_frames();
-            replies += log.iter().filter(|frame| **frame == Frame::Reply(Op::Exists)).count();
-            std::future::ready(replies == count)
-        })
-        .await;
-    };
-    watches(2).await;
+    fixture.wait_for_watches(6).await;
     fixture.release(&between).await;
     // Now the last waiter watches the holder.
-    watches(1).await;
+    fixture.wait_for_watches(3).await;
     expect_queued(fixture.poll(&last).await);
     fixture.release(&holder).await;
     fixture.poll_until_granted(&last).await;
