@@ -113,7 +113,7 @@ impl ZooKeeperInner {
         let directories = Vec::from_iter(nodes.iter().map(|node| node.directory.as_str()));
         for is_retry in [false, true] {
             let Ok(()) = session.wait_until_connected().await else { break };
-            let Ok((listings, _)) = session.list_all(&directories, None).await else { break };
+            let Ok((listings, _)) = session.list_all(&directories, &[]).await else { break };
             let (mut operations, mut numbers, mut new) = (Vec::new(), Vec::new(), Vec::new());
             for (node, listing) in nodes.iter().zip(listings) {
                 let (directory, name) = (&node.directory, node.name_prefix(self.layout.naming));
@@ -185,7 +185,9 @@ async fn read_new_nodes(
         let alone = created.iter().map(|(path, _)| Ok(vec![node_name(path).to_owned()]));
         (alone.collect(), Some(*stat))
     } else {
-        heartbeat.session.list_all(directories, Some(first)).await.ok()?
+        let first = std::slice::from_ref(first);
+        let (listings, mut reads) = heartbeat.session.list_all(directories, first).await.ok()?;
+        (listings, reads.pop()?.ok().map(|(_, stat)| stat))
     };
     let stat = stat.filter(is_own)?;
     heartbeat.record_leader_time(stat, sent);

@@ -1,11 +1,12 @@
 //! Administrative operations: listing, inspecting and force-releasing locks.
 
+use std::collections::HashMap;
+use std::sync::Mutex;
 use std::time::Duration;
 
 use futures_util::TryFutureExt;
 use futures_util::future::{join_all, try_join};
 
-use super::ZooKeeperInner;
 use super::error::RequestError;
 use super::escape::unescape;
 use super::heartbeat::Heartbeat;
@@ -13,6 +14,7 @@ use super::layout::{NodeData, parse_limit};
 use super::pool::SessionRef;
 use super::sequence::{holder_count, sorted_waiters};
 use super::session::{MAX_PATHS, NodeStat};
+use super::{ZooKeeperInner, lock_mutex};
 use crate::backend::reply_within;
 use crate::diagnostics::info::{HolderInfo, LockInfo, LockState, WaiterInfo};
 use crate::error::{Error, Result};
@@ -23,6 +25,8 @@ use crate::token::Token;
 
 /// The maximum number of waiters shown for one lock.
 const MAX_SHOWN_WAITERS: usize = 1000;
+/// The longest queue in [`RecentQueues`]. A longer one has probably changed before the next read.
+const MAX_RECENT_NODES: usize = 16;
 /// The name prefix of a temporary node whose creation time reveals the ZooKeeper leader's clock.
 const CLOCK_NODE_PREFIX: &str = "~fl-clock-";
 
@@ -33,13 +37,37 @@ struct ChildNode {
     data: Option<NodeData>,
 }
 
+/// The paths of the nodes that up to [`MAX_PATHS`] lock directories had at their latest read.
+///
+/// The next listing reads these nodes too, which saves a round trip unless a node has joined. A wrong
+/// guess never changes the result, because the listing decides which nodes count.
+#[derive(Default)]
+pub(super) struct RecentQueues(Mutex<HashMap<String, Vec<String>>>);
+
+impl RecentQueues {
+    fn take(&self, directories: &[String]) -> Vec<String> {
+        let mut queues = lock_mutex(&self.0);
+        directories.iter().filter_map(|directory| queues.remove(directory)).flatten().collect()
+    }
+
+    fn insert(&self, directory: &str, paths: &[String]) {
+        if (1..=MAX_RECENT_NODES).contains(&paths.len()) {
+            let mut queues = lock_mutex(&self.0);
+            if queues.len() >= MAX_PATHS {
+                queues.clear();
+            }
+            queues.insert(directory.to_owned(), paths.to_vec());
+        }
+    }
+}
+
 impl ZooKeeperInner {
     pub(super) async fn inspect(&self, name: &Name) -> Result<LockInfo> {
         let directory = self.layout.root.directory(name)?;
         let directory = &directory;
         let read = |session: SessionRef| async move {
             let heartbeat = session.heartbeat().await?;
-            let waiters = read_waiters(&heartbeat, directory).await?;
+            let waiters = read_waiters(&heartbeat, directory, &self.recent_queues).await?;
             let now = self.leader_time_ms(&heartbeat, waiters.len()).await;
             Ok(lock_info(name, waiters, now))
         };
@@ -79,7 +107,8 @@ impl ZooKeeperInner {
         for locks in locks.chunks(MAX_PATHS) {
             let directories = Vec::from_iter(locks.iter().map(|(path, _)| path.clone()));
             let read = async {
-                let queues = read_queues(heartbeat, &directories).await.map_err(translate_error)?;
+                let queues = read_queues(heartbeat, &directories, &self.recent_queues).await;
+                let queues = queues.map_err(translate_error)?;
                 let longest = queues.iter().map(Vec::len).max().unwrap_or(0);
                 Ok((queues, self.leader_time_ms(heartbeat, longest).await))
             };
@@ -137,7 +166,7 @@ impl ZooKeeperInner {
         let session = self.sessions.get_any_connected(LockOptions::default().ttl);
         let delete = async {
             let heartbeat = session.heartbeat().await?;
-            let nodes = read_waiters(&heartbeat, &directory).await?;
+            let nodes = read_waiters(&heartbeat, &directory, &self.recent_queues).await?;
             let names: Vec<_> = nodes.iter().map(|node| node.name.clone()).collect();
             let is_target =
                 |node: &&ChildNode| node.data.is_some() && node.stat.token() == Some(token);
@@ -185,10 +214,11 @@ async fn sync_with_leader(heartbeat: &Heartbeat, path: &str) -> Result<(), Reque
 async fn read_waiters(
     heartbeat: &Heartbeat,
     directory: &str,
+    recent: &RecentQueues,
 ) -> Result<Vec<ChildNode>, RequestError> {
     heartbeat.session.wait_until_connected().await?;
     let (synced, directories) = (heartbeat.session.sync(directory), [directory.to_owned()]);
-    let ((), mut queues) = try_join(synced, read_queues(heartbeat, &directories)).await?;
+    let ((), mut queues) = try_join(synced, read_queues(heartbeat, &directories, recent)).await?;
     Ok(queues.remove(0))
 }
 
@@ -197,25 +227,38 @@ async fn read_waiters(
 async fn read_queues(
     heartbeat: &Heartbeat,
     directories: &[String],
+    recent: &RecentQueues,
 ) -> Result<Vec<Vec<ChildNode>>, RequestError> {
     let session = &heartbeat.session;
-    let list = |part| session.list_all(part, None).map_ok(|(listings, _)| listings);
-    let listings = session.in_parts(directories, list).await?;
+    let guesses = recent.take(directories);
+    let all = directories.iter().chain(&guesses).map(String::as_str);
+    let (listings, reads) = if session.count_fitting(all.clone()) == all.count() {
+        session.list_all(directories, &guesses).await?
+    } else {
+        let list = |part| session.list_all(part, &[]).map_ok(|(listings, _)| listings);
+        (session.in_parts(directories, list).await?, Vec::new())
+    };
+    let mut reads: HashMap<_, _> = guesses.iter().zip(reads).collect();
     let (mut names, mut paths) = (Vec::new(), Vec::new());
     for (index, (directory, children)) in directories.iter().zip(listings).enumerate() {
         let children = match children {
             Err(RequestError::NoNode) => continue,
             children => children?,
         };
+        let start = paths.len();
         for name in sorted_waiters(children).into_iter().take(MAX_SHOWN_WAITERS) {
             paths.push(format!("{directory}/{name}"));
             names.push((index, name));
         }
+        recent.insert(directory, &paths[start..]);
     }
-    let reads = session.in_parts(&paths, |part| session.read_all(part)).await?;
+    let unread = Vec::from_iter(paths.iter().filter(|path| !reads.contains_key(path)).cloned());
+    reads
+        .extend(unread.iter().zip(session.in_parts(&unread, |part| session.read_all(part)).await?));
     let mut queues = Vec::from_iter(directories.iter().map(|_| Vec::new()));
-    for ((index, name), read) in names.into_iter().zip(reads) {
-        let (data, stat) = match read {
+    for ((index, name), read) in names.into_iter().zip(paths.iter().map(|path| reads.remove(path)))
+    {
+        let (data, stat) = match read.unwrap_or(Err(RequestError::NoNode)) {
             Ok((bytes, stat)) => (NodeData::parse(&bytes), stat),
             Err(RequestError::NoNode) => continue,
             // Another program's ACL hides this node's data, so show only its name.

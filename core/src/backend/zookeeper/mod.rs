@@ -19,6 +19,7 @@ use self::address::{Address, Root};
 use self::containers::Containers;
 use self::create::Creation;
 use self::error::{Ensemble, RequestError};
+use self::inspect::RecentQueues;
 use self::node::{LockNode, NodeState, PathLayout};
 use self::pool::{SessionPool, SessionRef};
 use self::session::SessionConfig;
@@ -83,6 +84,7 @@ struct ZooKeeperInner {
     containers: Arc<Containers>,
     events: Arc<dyn EventSink>,
     nodes: Mutex<HashMap<OwnerId, Arc<LockNode>>>,
+    recent_queues: RecentQueues,
     request_timeout: Duration,
 }
 
@@ -135,6 +137,7 @@ impl ZooKeeper {
             containers,
             events,
             nodes: Mutex::default(),
+            recent_queues: RecentQueues::default(),
             request_timeout: settings.request_timeout,
         };
         Ok(ZooKeeper { inner: Arc::new(inner), _remove_containers })

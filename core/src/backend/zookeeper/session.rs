@@ -230,6 +230,11 @@ type RequestFuture<'a, T> = futures_util::future::BoxFuture<'a, Result<T, Reques
 /// A transaction's error. It has the index of an operation if that operation failed the transaction.
 pub(super) type TransactionError = (Option<usize>, RequestError);
 
+/// The names of a directory's children.
+pub(super) type Listing = Result<Vec<String>, RequestError>;
+/// The data and the stat of a node.
+pub(super) type NodeRead = Result<(Vec<u8>, NodeStat), RequestError>;
+
 /// One step of a transaction.
 pub(super) enum Operation<'a> {
     /// Fails unless this node exists.
@@ -420,42 +425,35 @@ impl Session {
     }
 
     /// Reads the nodes in one request.
-    pub(super) async fn read_all(
-        &self,
-        paths: &[String],
-    ) -> Result<Vec<Result<(Vec<u8>, NodeStat), RequestError>>, RequestError> {
-        let connection = self.connection();
-        let mut multi = connection.client.new_multi_reader();
-        paths.iter().try_for_each(|path| multi.add_get_data(path))?;
-        let reads = multi.commit().await?.into_iter().map(|result| match result {
-            zk::MultiReadResult::Data { data, stat } => Ok((data, stat.into())),
-            zk::MultiReadResult::Error { err } => Err(err.into()),
-            other => Err(RequestError::Unexpected(format!("{other:?}"))),
-        });
-        Ok(reads.collect())
+    pub(super) async fn read_all(&self, nodes: &[String]) -> Result<Vec<NodeRead>, RequestError> {
+        Ok(self.list_all(&[""; 0], nodes).await?.1)
     }
 
-    /// Lists the directories in one request, which also reads the stat of `node` if it exists.
+    /// Lists the directories and reads the nodes in one request.
     pub(super) async fn list_all(
         &self,
         directories: &[impl AsRef<str>],
-        node: Option<&str>,
-    ) -> Result<(Vec<Result<Vec<String>, RequestError>>, Option<NodeStat>), RequestError> {
+        nodes: &[String],
+    ) -> Result<(Vec<Listing>, Vec<NodeRead>), RequestError> {
         let connection = self.connection();
         let mut multi = connection.client.new_multi_reader();
         directories.iter().try_for_each(|path| multi.add_get_children(path.as_ref()))?;
-        node.map_or(Ok(()), |path| multi.add_get_data(path))?;
+        nodes.iter().try_for_each(|path| multi.add_get_data(path))?;
+        let to_error = |result| match result {
+            zk::MultiReadResult::Error { err } => err.into(),
+            other => RequestError::Unexpected(format!("{other:?}")),
+        };
         let mut results = multi.commit().await?.into_iter();
         let listings = results.by_ref().take(directories.len()).map(|result| match result {
             zk::MultiReadResult::Children { children } => Ok(children),
-            zk::MultiReadResult::Error { err } => Err(err.into()),
-            other => Err(RequestError::Unexpected(format!("{other:?}"))),
+            other => Err(to_error(other)),
         });
         let listings = listings.collect();
-        match results.next() {
-            Some(zk::MultiReadResult::Data { stat, .. }) => Ok((listings, Some(stat.into()))),
-            _ => Ok((listings, None)),
-        }
+        let reads = results.map(|result| match result {
+            zk::MultiReadResult::Data { data, stat } => Ok((data, stat.into())),
+            other => Err(to_error(other)),
+        });
+        Ok((listings, reads.collect()))
     }
 }
 

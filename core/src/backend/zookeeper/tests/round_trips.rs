@@ -86,3 +86,42 @@ async fn g1_the_number_after_a_waiter_that_withdrew_is_no_grant() {
         fixture.release(&fixture.add_waiter(TTL).await).await;
     }
 }
+
+/// Each of these requests is a round trip, because the client library can't set `TCP_NODELAY`.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
+async fn g4_inspect_and_list_save_a_request_unless_a_node_has_joined() {
+    let fixture = Fixture::new().await;
+    let (other, name) = (fixture.other_client().await, Name::new("n").unwrap());
+    let requests = || {
+        let mut requests = fixture.proxy.take_requests();
+        requests.retain(|op| *op != Op::Multi);
+        requests
+    };
+    let inspect = async |waiters: &[&Arc<LockRequest>]| {
+        // This read makes the fixture's server catch up.
+        assert_eq!(fixture.nodes().await.len(), waiters.len());
+        let info = fixture.zookeeper.inspect(&name).await.unwrap();
+        let holders = info.holders.into_iter().map(|holder| holder.owner);
+        let owners = Vec::from_iter(holders.chain(info.queue.into_iter().map(|it| it.owner)));
+        assert_eq!(owners, Vec::from_iter(waiters.iter().map(|it| it.owner.to_string())));
+        requests()
+    };
+    // The session now knows the leader's clock.
+    fixture.release(&fixture.hold(TTL).await.0).await;
+    let (first, second) = (waiter(TTL), waiter(TTL));
+    let (two, three) = ([Op::Sync, Op::MultiRead], [Op::Sync, Op::MultiRead, Op::MultiRead]);
+    other.acquire(&first, AcquireMode::Enqueue).await.unwrap();
+    requests();
+    assert_eq!(inspect(&[&first]).await, three);
+    assert_eq!(inspect(&[&first]).await, two);
+    other.acquire(&second, AcquireMode::Enqueue).await.unwrap();
+    assert_eq!(inspect(&[&first, &second]).await, three);
+    other.release(&first, None, false).await.unwrap();
+    assert_eq!(inspect(&[&second]).await, two);
+    let listed = fixture.zookeeper.list().await.unwrap();
+    assert_eq!(listed[0].owner, Some(second.owner.to_string()));
+    assert_eq!(requests(), [Op::Sync, Op::List, Op::MultiRead]);
+    other.release(&second, None, false).await.unwrap();
+    assert_eq!(inspect(&[]).await, two);
+}
