@@ -1,12 +1,13 @@
 //! Acquires, renews and releases leases, in the same way for all backends.
 //!
 //! This module sends the requests, runs the timers and reports their results as events, while the
-//! `protocol` module decides. Two rules depend on requests in flight, so they live here:
-//! `confirmations` decides when a release within a turn has succeeded, and `attempts` decides which
-//! late reply counts.
+//! `protocol` module decides. Three rules depend on requests in flight, so they live here:
+//! `confirmations` decides when a release within a turn has succeeded, `attempts` decides which
+//! late reply counts, and `backlog` decides when a renewal is overdue.
 
 pub(crate) mod acquire;
 mod attempts;
+mod backlog;
 pub(crate) mod client_handle;
 pub(crate) mod client_inner;
 pub(crate) mod close;

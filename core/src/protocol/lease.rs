@@ -74,6 +74,8 @@ pub(crate) enum Event<'a> {
     Clock,
     /// The lease is [due](LeaseMachine::due).
     Timer,
+    /// The retry of the [awaited](LeaseMachine::awaited) request is only due at this instant.
+    RetryPostponed(Instant),
     /// The backend has replied to the request of an [`Action::Send`].
     Reply(Request, Result<RenewReply, &'a Error>),
     /// The holder's own renewal for this ttl, which was sent at this instant, has succeeded.
@@ -129,7 +131,7 @@ impl Event<'_> {
 pub(crate) struct Request {
     pub(crate) purpose: Purpose,
     number: u32,
-    sent: Instant,
+    pub(crate) sent: Instant,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -200,6 +202,8 @@ pub(crate) struct LeaseMachine {
     pub(crate) due: Instant,
     requests_sent: u32,
     lacks_reply: bool,
+    /// The send time of the newest request, and the delay of its retry, until its reply or its error.
+    in_flight: Option<(Instant, Duration)>,
     check: Option<PendingCheck>,
     /// True if the lease needs one renewal although it has no automatic ones, because the wait for
     /// further names has used up part of its ttl.
@@ -237,6 +241,7 @@ impl LeaseMachine {
             due: Instant::NEVER,
             requests_sent: 0,
             lacks_reply: false,
+            in_flight: None,
             check: None,
             needs_refill: false,
             needs_restore: false,
@@ -270,6 +275,12 @@ impl LeaseMachine {
         self.deadline.of_grant.minus(ttl.saturating_sub(drift_margin(ttl))).min(self.deadline.began)
     }
 
+    /// Returns the send time of the request in flight and the delay of its retry, unless a check needs
+    /// a newer request.
+    pub(crate) fn awaited(&self) -> Option<(Instant, Duration)> {
+        self.in_flight.filter(|(sent, _)| self.check.is_none_or(|check| check.since <= *sent))
+    }
+
     /// Returns the request that makes the lease last for `ttl` from now, and never shortens it.
     pub(crate) fn renewal(&self, ttl: Duration, now: Instant) -> Renewal {
         let ttl = self.deadline.ttl_to_request(ttl, self.waiter.ttl, now);
@@ -288,6 +299,7 @@ impl LeaseMachine {
         let state = self.state;
         match event {
             Event::Timer if state.has_lock() => step.action = self.next_request(now),
+            Event::RetryPostponed(due) if state.has_lock() => self.schedule(due),
             Event::Reply(request, Ok(reply)) if state.has_lock() => {
                 self.on_reply(request, reply, now)
             }
@@ -297,6 +309,7 @@ impl LeaseMachine {
                 }
                 // Otherwise, a later request has already taken the place of the retry.
                 if request.number == self.requests_sent {
+                    self.in_flight = None;
                     self.retry_within((self.waiter.ttl / 30).min(MAX_RETRY_DELAY), now);
                 }
             }
@@ -449,6 +462,7 @@ impl LeaseMachine {
         self.requests_sent = self.requests_sent.wrapping_add(1);
         // If no reply arrives, a stalled server still gets another request before the deadline.
         self.retry_within(timeout, now);
+        self.in_flight = Some((now, now.until(self.due)));
         Some(Action::Send(Request { purpose, number: self.requests_sent, sent: now }, renewal))
     }
 
@@ -476,7 +490,7 @@ impl LeaseMachine {
             }
             _ => {}
         }
-        self.lacks_reply = false;
+        (self.lacks_reply, self.in_flight) = (false, None);
         self.check.take_if(|check| check.since <= request.sent);
         let has_hint = self.check.as_mut().map(|check| std::mem::take(&mut check.has_hint));
         let due = match has_hint {
