@@ -110,13 +110,14 @@ pub struct ErrorInfo {
 }
 
 /// The next step of a fenced transaction. `kind` is `execute`, `retry`, `done` or `rethrow`. The
-/// first kind uses the next three fields, and the second kind the last two.
+/// first kind uses the next four fields, and the second kind the last two.
 #[derive(Debug, Default, Serialize)]
 pub struct Action {
     pub kind: &'static str,
     pub sql: String,
     pub values: Vec<String>,
     pub column: Option<&'static str>,
+    pub joins_next: bool,
     pub delay_ms: f64,
     pub release: bool,
 }
@@ -263,7 +264,13 @@ impl ToModel for fence::Action {
         match self {
             Self::Execute(it) => {
                 let (sql, values) = (it.sql().to_owned(), it.values().to_vec());
-                Action { sql, values, column: it.column(), ..of("execute") }
+                Action {
+                    sql,
+                    values,
+                    column: it.column(),
+                    joins_next: it.joins_next(),
+                    ..of("execute")
+                }
             }
             &Self::Retry { delay, release } => {
                 Action { delay_ms: to_float_millis(delay), release, ..of("retry") }

@@ -152,7 +152,7 @@ impl Adapter for Pool {
     ) -> Result<Option<String>, SqlError> {
         let (sql, values) = (statement.sql(), statement.values());
         // This model has no locks on tables, so it needs no limit for them.
-        if sql.starts_with("SELECT current_setting('lock_timeout')") {
+        if sql.starts_with("SELECT set_config('fencelock.saved'") {
             return Ok(Some("0".into()));
         }
         let database = transaction.reach().await?;

@@ -71,10 +71,10 @@ pub(super) fn write_postgresql(
     highest: Token,
     id: OwnerId,
     limit: Duration,
-    previous: Option<String>,
+    saved_in: &str,
 ) -> Statement {
     if let [(name, token)] = rows {
-        return postgresql::write(name, *token, highest, id, limit, previous);
+        return postgresql::write(name, *token, highest, id, limit, saved_in);
     }
     let (upsert, finish) = (postgresql::UPSERT, postgresql::FINISH);
     let sql = format!(
@@ -87,8 +87,8 @@ pub(super) fn write_postgresql(
          SELECT min(fencelock) AS fencelock, {finish} FROM written"
     );
     let ([names, tokens], limit) = (arrays(rows), limit.as_millis().to_string());
-    let (highest, previous) = (highest.to_string(), previous.unwrap_or_default());
-    let values = [limit, names, tokens, highest.clone(), highest, id.to_string(), previous];
+    let (highest, saved_in) = (highest.to_string(), saved_in.to_owned());
+    let values = [limit, names, tokens, highest.clone(), highest, id.to_string(), saved_in];
     Statement::formatted(Postgresql, sql, COLUMN).with(values)
 }
 

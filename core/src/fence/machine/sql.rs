@@ -105,6 +105,7 @@ pub struct Statement {
     sql: Cow<'static, str>,
     values: Vec<String>,
     column: Option<&'static str>,
+    joins_next: bool,
 }
 
 impl Statement {
@@ -136,16 +137,27 @@ impl Statement {
         self.column
     }
 
+    /// Returns true if a binding may report success at once, and send this statement together with
+    /// the next one. A failure of either then counts as that of the next one.
+    #[doc(hidden)]
+    pub fn joins_next(&self) -> bool {
+        self.joins_next
+    }
+
+    const fn new(dialect: Dialect, sql: Cow<'static, str>, column: Option<&'static str>) -> Self {
+        Statement { dialect, sql, values: Vec::new(), column, joins_next: false }
+    }
+
     pub(super) const fn command(dialect: Dialect, sql: &'static str) -> Self {
-        Statement { dialect, sql: Cow::Borrowed(sql), values: Vec::new(), column: None }
+        Statement::new(dialect, Cow::Borrowed(sql), None)
     }
 
     pub(super) const fn query(dialect: Dialect, sql: &'static str) -> Self {
-        Statement { dialect, sql: Cow::Borrowed(sql), values: Vec::new(), column: COLUMN }
+        Statement::new(dialect, Cow::Borrowed(sql), COLUMN)
     }
 
     pub(super) fn formatted(dialect: Dialect, sql: String, column: Option<&'static str>) -> Self {
-        Statement { dialect, sql: sql.into(), values: Vec::new(), column }
+        Statement::new(dialect, sql.into(), column)
     }
 
     pub(super) fn with(self, values: impl IntoIterator<Item = String>) -> Self {
@@ -226,14 +238,22 @@ pub(super) mod postgresql {
         "SELECT current_setting('transaction_isolation') AS fencelock",
     );
 
-    /// Sets `lock_timeout` until the transaction ends, and returns its previous value.
+    /// Sets `lock_timeout` until the transaction ends, and saves its previous value.
     ///
     /// [`write()`] can't limit its own wait for a lock on the table, because the server takes that
-    /// lock before it runs any part of the statement.
+    /// lock before it runs any part of the statement. Both can still share a message, because the
+    /// server only looks up a statement's tables after the previous statement has run.
     pub(crate) fn limit_wait(limit: Duration) -> Statement {
-        let sql = "SELECT current_setting('lock_timeout') AS fencelock, \
+        let sql = "SELECT \
+            set_config('fencelock.saved', current_setting('lock_timeout'), true) AS fencelock, \
             set_config('lock_timeout', CAST(? AS text), true) AS lock_timeout";
-        Statement::query(Postgresql, sql).with([limit.as_millis().to_string()])
+        let statement = Statement::query(Postgresql, sql).with([limit.as_millis().to_string()]);
+        Statement { joins_next: true, ..statement }
+    }
+
+    /// Returns the setting from which a write restores `lock_timeout`.
+    pub(crate) fn saved_in(follows_limit: bool) -> &'static str {
+        if follows_limit { "fencelock.saved" } else { "fencelock.was" }
     }
 
     /// The end of an `INSERT` for [`write()`], which runs for each row. It takes `highest` twice.
@@ -258,10 +278,10 @@ pub(super) mod postgresql {
               CAST(CAST(CAST(CAST(? AS text) AS bigint) AS bit(32)) AS int)) \
           END AS is_labelled";
 
-    /// The columns of [`write()`] that run after the last row. They take `id` and `previous`.
+    /// The columns of [`write()`] that run after the last row. They take `id` and `saved_in`.
     pub(crate) const FINISH: &str = "set_config('fencelock.ids', \
           concat(current_setting('fencelock.ids', true), CAST(? AS text)), true) AS ids, \
-        set_config('lock_timeout', coalesce(nullif(CAST(? AS text), ''), \
+        set_config('lock_timeout', coalesce(nullif(current_setting(CAST(? AS text), true), ''), \
           current_setting('fencelock.was')), true) AS lock_timeout";
 
     /// Writes a row. Returns the transaction's id, and `top` unless a savepoint is open.
@@ -270,8 +290,8 @@ pub(super) mod postgresql {
     /// The statement also does three things that last until the transaction ends, so they work
     /// behind PgBouncer:
     ///
-    /// - It waits `limit` at most, and then restores `lock_timeout`. After [`limit_wait`], pass
-    ///   that statement's result as `previous`.
+    /// - It waits `limit` at most, and then restores `lock_timeout` from the setting that
+    ///   [`saved_in`] names.
     /// - It adds `id` to a setting, by which [`status`] recognises the transaction.
     /// - It publishes both halves of the token as shared advisory locks, with the name as their
     ///   label. They exclude no one, and only serve [`blocker`].
@@ -286,7 +306,7 @@ pub(super) mod postgresql {
         highest: Token,
         id: OwnerId,
         limit: Duration,
-        previous: Option<String>,
+        saved_in: &str,
     ) -> Statement {
         let sql = format!(
             "INSERT INTO fencelock_fence AS f (name, token) \
@@ -302,7 +322,7 @@ pub(super) mod postgresql {
             highest.to_string(),
             highest.to_string(),
             id.to_string(),
-            previous.unwrap_or_default(),
+            saved_in.into(),
         ];
         Statement::formatted(Postgresql, sql, COLUMN).with(values)
     }
@@ -489,12 +509,8 @@ pub(super) mod sqlite {
     pub(crate) const ROLLBACK: Statement = Statement::command(Sqlite, "ROLLBACK");
     pub(crate) const CHANGES: Statement =
         Statement::query(Sqlite, "SELECT CAST(changes() AS text) AS fencelock");
-    pub(crate) const BUSY_TIMEOUT: Statement = Statement {
-        dialect: Sqlite,
-        sql: Cow::Borrowed("PRAGMA busy_timeout"),
-        values: Vec::new(),
-        column: Some("timeout"),
-    };
+    pub(crate) const BUSY_TIMEOUT: Statement =
+        Statement::new(Sqlite, Cow::Borrowed("PRAGMA busy_timeout"), Some("timeout"));
 
     /// A pragma takes no parameters, but each connection only needs two values.
     pub(crate) fn set_busy_timeout(millis: u32) -> Statement {

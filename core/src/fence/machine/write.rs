@@ -431,7 +431,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Returns true if slices also end a wait for a lock on the whole table, as during a backup.
-    /// Only a timeout needs that, and it costs PostgreSQL a round trip.
+    /// Only a timeout needs that, and it costs PostgreSQL a statement.
     fn limits_table_wait(&self) -> bool {
         self.entry.options.timeout.is_some()
     }
@@ -466,16 +466,16 @@ impl<'a> Writer<'a> {
         if !start.can_restart() {
             port.execute(sql::savepoint(self.attempt)).await?;
         }
-        let mut previous = None;
+        let saved_in = postgresql::saved_in(self.limits_table_wait());
         if self.limits_table_wait() {
-            previous = Some(port.query(postgresql::limit_wait(self.slice())).await?);
+            port.execute(postgresql::limit_wait(self.slice())).await?;
         }
         let tokens = self.attempt.rows.iter().map(|(_, token)| *token);
         let highest = tokens.fold(self.attempt.rows[0].1, Ord::max);
         let mut result = Err(Cause::NoResult);
         for rows in self.batches() {
             let rows = self.begin_batch(rows);
-            let write = batch::write_postgresql(rows, highest, id, self.slice(), previous.take());
+            let write = batch::write_postgresql(rows, highest, id, self.slice(), saved_in);
             result = port.query(write).await;
             if result.is_err() {
                 break;

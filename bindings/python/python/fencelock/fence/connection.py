@@ -26,6 +26,8 @@ class Statement(NamedTuple):
     values: tuple[str, ...] = ()
     column: str | None = None
     """The name of the first column, or None if the statement returns no row."""
+    joins_next: bool = False
+    """True if the statement may wait for the next one, and share its round trip."""
 
     def format(self, placeholder: str) -> str:
         """Returns the SQL with another placeholder, in which ``{}`` is the number from 1."""
@@ -212,7 +214,8 @@ def _to_statement(action: str, error: Exception | None) -> Statement | None:
     fields = json.loads(action)
     match fields["kind"]:
         case "execute":
-            return Statement(fields["sql"], tuple(fields["values"]), fields["column"])
+            values = tuple(fields["values"])
+            return Statement(fields["sql"], values, fields["column"], fields["joins_next"])
         case "retry":
             raise Retry(fields["delay_ms"] / 1000, fields["release"]) from error
         case "done":

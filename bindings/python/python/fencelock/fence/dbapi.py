@@ -7,6 +7,7 @@ A driver doesn't report the body's statements, so the block always verifies befo
 """
 
 import inspect
+import sys
 from collections.abc import Callable
 from typing import Any
 
@@ -21,7 +22,7 @@ from .connection import (
     mysql_dialect,
     run_on_cursor,
 )
-from .coroutines import clean_up, maybe_await
+from .coroutines import clean_up, enter, maybe_await
 from .target import Target
 
 _MYSQL_TRANSACTION_IN_PROGRESS = 1568
@@ -86,11 +87,39 @@ class DriverConnection(Connection):
 class PsycopgConnection(DriverConnection):
     """A connection of psycopg 3."""
 
+    _deferred: Statement | None = None
+
+    def _can_join(self) -> bool:
+        """Returns False in the user's pipeline, and if other code watches statements or commits."""
+        parts = (getattr(self.driver, name) for name in ("commit", "cursor", "cursor_factory"))
+        libraries = {str(getattr(part, "__module__", "")).partition(".")[0] for part in parts}
+        return libraries == {"psycopg"} and not self.driver.info.pipeline_status
+
     async def execute(self, statement: Statement) -> Any:
+        first, self._deferred = self._deferred, None
+        if statement.joins_next and self._can_join() and _has_pipelines():
+            self._deferred = statement
+            return None
         # The user's row and cursor factories may expect other columns and placeholders.
         cursor = self.driver.cursor(row_factory=lambda _: tuple)
         is_raw = any("RawCursor" in base.__name__ for base in cursor.__class__.__mro__)
-        return await run_on_cursor(cursor, statement, "${}" if is_raw else "%s")
+        placeholder = "${}" if is_raw else "%s"
+        if first is None:
+            return await run_on_cursor(cursor, statement, placeholder)
+        try:
+            async with enter(self.driver.pipeline()):
+                for each in (first, statement):
+                    await maybe_await(cursor.execute(each.format(placeholder), each.values))
+            return await maybe_await(cursor.fetchone())
+        except BaseException as error:
+            if not self.driver.closed and self.driver.info.pipeline_status:
+                # A signal handler has kept the pipeline open, and psycopg hides its exception.
+                await maybe_await(self.driver.close())
+                if isinstance(error, self.driver.OperationalError) and error.__context__:
+                    raise error.__context__ from None
+            raise
+        finally:
+            await maybe_await(cursor.close())
 
     async def must_join(self, block: Block) -> bool:
         if self.driver.info.pipeline_status:
@@ -106,6 +135,10 @@ class PsycopgConnection(DriverConnection):
         except self.driver.ProgrammingError as error:
             error.add_note("Inside psycopg's `transaction()`, pass commit=False to fencelock.")
             raise
+
+
+def _has_pipelines() -> bool:
+    return bool(sys.modules["psycopg"].Pipeline.is_supported())  # since libpq 14
 
 
 class Pg8000Connection(DriverConnection):

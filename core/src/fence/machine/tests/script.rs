@@ -13,7 +13,7 @@ pub(super) const ID: OwnerId = OwnerId::from_bits(u32::MAX as u128);
 
 // Texts that identify a statement.
 pub(super) const UPSERT: &str = "INSERT INTO fencelock_fence";
-pub(super) const PG_LIMIT: &str = "SELECT current_setting('lock_timeout')";
+pub(super) const PG_LIMIT: &str = "SELECT set_config('fencelock.saved'";
 pub(super) const PG_STATUS: &str = "txid_status";
 pub(super) const PG_BLOCKER: &str = "concat(token, ' ', pid)";
 pub(super) const PG_FIRST_HELD: &str = "SELECT classid FROM label";

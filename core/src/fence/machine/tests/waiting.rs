@@ -50,6 +50,20 @@ fn a_slice_of_postgresql_is_the_time_left_but_never_zero_or_above_a_second() {
 }
 
 #[test]
+fn only_the_limit_of_postgresql_joins_the_next_statement_and_its_result_is_not_needed() {
+    for dialect in DIALECTS {
+        for start in STARTS {
+            let mut script = Script::for_lock(dialect, timeout(9_000));
+            assert_eq!(script.on(PG_LIMIT, Ok(None)).write(start).unwrap(), Action::Done);
+            for (index, statement) in script.log.iter().enumerate() {
+                assert_eq!(statement.joins_next(), statement.sql().starts_with(PG_LIMIT));
+                assert!(!statement.joins_next() || script.log[index + 1].sql().contains(UPSERT));
+            }
+        }
+    }
+}
+
+#[test]
 fn mysql_only_shortens_its_wait_if_a_slice_matters() {
     for (options, start, expected) in [
         (Options::default(), Start::Own, 0),

@@ -15,7 +15,13 @@ import java.util.List;
 public final class NativeFence implements AutoCloseable {
     /** The next step. Its kind is {@code execute}, {@code retry}, {@code done} or {@code rethrow}. */
     public record Action(
-            String kind, String sql, List<String> values, String column, Duration delay, boolean release) {}
+            String kind,
+            String sql,
+            List<String> values,
+            String column,
+            boolean joinsNext,
+            Duration delay,
+            boolean release) {}
 
     private final Collection<String> names;
     private final long handle;

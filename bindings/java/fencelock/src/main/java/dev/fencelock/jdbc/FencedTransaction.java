@@ -69,8 +69,7 @@ public final class FencedTransaction {
         try {
             while (action.kind().equals("execute")) {
                 try {
-                    action = machine.executed(
-                            session.execute(action.sql(), action.values().toArray(String[]::new)));
+                    action = machine.executed(execute(action));
                 } catch (SQLException error) {
                     lastError = error;
                     action = report(machine, error);
@@ -85,6 +84,13 @@ public final class FencedTransaction {
         if (!action.kind().equals("done")) {
             throw toException(action, lastError);
         }
+    }
+
+    private String execute(Action action) throws SQLException {
+        if (action.joinsNext() && session instanceof JdbcSession jdbc && jdbc.canJoin()) {
+            return jdbc.executeJoined(action, machine.executed(null));
+        }
+        return session.execute(action.sql(), action.values().toArray(String[]::new));
     }
 
     /** Returns the exception to throw for a transaction that couldn't begin. */

@@ -34,6 +34,16 @@ final class Wrappers {
         }
     }
 
+    /**
+     * Returns true for a connection of PostgreSQL's own driver, also from HikariCP. Other wrappers may
+     * parse each statement, or do work of their own in {@code commit}.
+     */
+    static boolean isPlainPostgresql(Connection connection) throws SQLException {
+        boolean isHikari = connection.getClass().getName().equals("com.zaxxer.hikari.pool.HikariProxyConnection");
+        Connection direct = isHikari ? connection.unwrap(Connection.class) : connection;
+        return direct.getClass().getName().equals("org.postgresql.jdbc.PgConnection");
+    }
+
     static boolean isShardingSphere(Connection connection) {
         return wraps(connection, SHARDING_SPHERE);
     }
