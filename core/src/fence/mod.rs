@@ -151,6 +151,13 @@ impl Fence {
         self.machine.verify(is_idle, self.moment())
     }
 
+    /// Replaces [`verify(false)`](Fence::verify) and the commit on PostgreSQL, with the same errors.
+    /// Its text has two statements, so don't prepare it. After a failure, roll back.
+    pub fn commit(&mut self) -> Result<Action> {
+        self.is_writing = false;
+        self.machine.commit(self.moment())
+    }
+
     /// Reports that a statement has succeeded, with the first value of its first row as text.
     pub fn executed(&mut self, value: Option<&str>) -> Result<Action> {
         let result = self.machine.reply(Ok(value.map(str::to_owned)), self.moment());

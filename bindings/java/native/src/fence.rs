@@ -69,6 +69,8 @@ immediate!(fenceWrite, |env, fence: jlong, lease: jlong, database: Text<'l>, sta
 // JDBC doesn't tell if a transaction is open, so the connection never counts as idle.
 immediate!(fenceVerify, |_, fence: jlong| next_action(fence, |fence| fence.verify(false)));
 
+immediate!(fenceCommit, |_, fence: jlong| next_action(fence, Fence::commit));
+
 immediate!(fenceExecuted, |env, fence: jlong, value: Text<'l>| {
     let value = bytes::maybe_text(env, &value)?;
     next_action(fence, |fence| fence.executed(value.as_deref()))

@@ -1,5 +1,6 @@
 //! The meaning of each database's error codes, and the errors that users get.
 
+use super::sql::postgresql;
 use super::{Action, Dialect, Entry};
 use crate::diagnostics::describe::HumanDuration;
 use crate::error::{Error, ErrorKind, Result};
@@ -35,6 +36,8 @@ pub(super) enum Cause {
     ReadOnly,
     /// An earlier statement failed, and the database accepts no more in this transaction.
     Aborted,
+    /// The check before PostgreSQL's `COMMIT` ran in another transaction than the fence.
+    Ended,
     /// The statement needs a transaction or a savepoint that isn't there.
     NoTransaction,
     /// The statement isn't allowed inside a transaction.
@@ -94,6 +97,7 @@ impl Cause {
             (_, _, Some("42P01")) => Cause::TableMissing,
             (_, _, Some("25006")) => Cause::ReadOnly,
             (_, _, Some("25P02")) => Cause::Aborted,
+            (_, _, Some("42704")) if says(postgresql::ENDED) => Cause::Ended,
             (_, _, Some("25P01" | "3B001")) => Cause::NoTransaction,
             (_, _, Some("42501")) => Cause::NotPermitted,
             // SQLite has one code for most errors, and never translates its messages.

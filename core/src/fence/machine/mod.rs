@@ -246,6 +246,13 @@ impl Machine {
         })
     }
 
+    pub(crate) fn commit(&mut self, moment: Moment) -> Result<Action> {
+        self.start(moment, |entry, port| async move {
+            let result = verify::commit(&entry, &port).await;
+            (entry, result)
+        })
+    }
+
     /// Takes the result of the pending statement. Without one, an error comes from `BEGIN`.
     pub(crate) fn reply(&mut self, reply: Reply, moment: Moment) -> Result<Action> {
         match (self.running.take(), reply) {

@@ -1,7 +1,7 @@
 //! The dialects, and the statements of the protocol. Those for several rows are in `batch`.
 //!
 //! All values are bound as text, because drivers disagree about numbers and bytes. No text contains
-//! a value, so a driver prepares each statement once.
+//! a value, apart from PostgreSQL's `commit`, so a driver prepares each statement once.
 //!
 //! No write relies on the table's `CHECK` to reject a lower token, because a generated migration
 //! can lack that constraint. Earlier builds still need it.
@@ -333,6 +333,22 @@ pub(super) mod postgresql {
             WHEN strpos(current_setting('fencelock.ids', true), CAST(? AS text)) > 0 THEN 'open' \
             ELSE txid_status(CAST(CAST(? AS text) AS bigint)) END AS fencelock";
         Statement::query(Postgresql, sql).with([id.to_string(), transaction_id.into()])
+    }
+
+    /// A setting that can't exist, because its name has no dot.
+    pub(crate) const ENDED: &str = "fencelock_transaction_ended";
+
+    /// Commits the transaction that wrote the fence. In any other transaction, the query fails on
+    /// [`ENDED`], so the server skips the `COMMIT`.
+    ///
+    /// The text contains the id, because a message with two statements can't have parameters.
+    pub(crate) fn commit(id: OwnerId) -> Statement {
+        let sql = format!(
+            "SELECT current_setting(CASE \
+               WHEN strpos(current_setting('fencelock.ids', true), '{id}') > 0 \
+               THEN 'fencelock.ids' ELSE '{ENDED}' END); COMMIT"
+        );
+        Statement::formatted(Postgresql, sql, None)
     }
 
     /// A table of the advisory locks by which other transactions have published their tokens.

@@ -3,7 +3,7 @@
 use super::errors::Cause;
 use super::sql::{self, mongodb, mysql, postgresql};
 use super::{Action, Attempt, Dialect, Entry, Failure, Port, Receipt, Start, batch, h2};
-use crate::error::{ErrorKind, Result};
+use crate::error::{Error, ErrorKind, Result};
 
 /// Succeeds if an open transaction will see all commits that happen before its fence.
 pub(super) async fn check_join(entry: &Entry, port: &Port, dialect: Dialect) -> Result<Action> {
@@ -30,27 +30,43 @@ async fn can_join(port: &Port, dialect: Dialect) -> Result<bool, Cause> {
 
 /// Succeeds if the fenced transaction is still open, or if it was committed and no harm can follow.
 pub(super) async fn verify(entry: &Entry, port: &Port, is_idle: bool) -> Result<Action> {
-    let Some((attempt, receipt)) = &entry.written else {
-        let text = "the block continued after a fence error. Let that error end the block";
-        return Err(entry.fail(ErrorKind::Unfenced, text));
-    };
+    let (attempt, receipt) = written(entry)?;
     match is_safe(port, attempt, receipt, is_idle).await {
         Ok(true) => Ok(Action::Done),
         Ok(false) | Err(Cause::Busy | Cause::Transient) => Err(entry.error(Failure::Ended)),
         // PostgreSQL would answer the COMMIT with a silent ROLLBACK.
-        Err(Cause::Aborted) => {
-            let cure = match attempt.dialect {
-                Dialect::Mongodb => "Let that error end the block",
-                _ => "Put a savepoint around a statement that may fail",
-            };
-            let text = format!(
-                "a statement failed and the block continued, so the transaction can't commit. \
-                 Writes that the block committed earlier are not rolled back. {cure}"
-            );
-            Err(entry.fail(ErrorKind::Unfenced, text))
-        }
+        Err(Cause::Aborted) => Err(aborted(entry, attempt.dialect)),
         Err(cause) => entry.give_up(cause, attempt.dialect),
     }
+}
+
+/// Verifies and commits in one round trip, on PostgreSQL.
+pub(super) async fn commit(entry: &Entry, port: &Port) -> Result<Action> {
+    let (attempt, _) = written(entry)?;
+    match port.execute(postgresql::commit(attempt.id)).await {
+        Ok(_) => Ok(Action::Done),
+        Err(Cause::Ended) => Err(entry.error(Failure::Ended)),
+        Err(Cause::Aborted) => Err(aborted(entry, attempt.dialect)),
+        // Any other error may be the commit's own, whose outcome can be unknown.
+        Err(_) => Ok(Action::Rethrow),
+    }
+}
+
+fn written(entry: &Entry) -> Result<&(Attempt, Receipt)> {
+    let text = "the block continued after a fence error. Let that error end the block";
+    entry.written.as_ref().ok_or_else(|| entry.fail(ErrorKind::Unfenced, text))
+}
+
+fn aborted(entry: &Entry, dialect: Dialect) -> Error {
+    let cure = match dialect {
+        Dialect::Mongodb => "Let that error end the block",
+        _ => "Put a savepoint around a statement that may fail",
+    };
+    let text = format!(
+        "a statement failed and the block continued, so the transaction can't commit. \
+         Writes that the block committed earlier are not rolled back. {cure}"
+    );
+    entry.fail(ErrorKind::Unfenced, text)
 }
 
 async fn is_safe(

@@ -11,6 +11,7 @@ import sys
 from collections.abc import Callable
 from typing import Any
 
+from .. import _native
 from .._errors import InvalidArgument
 from .block import Block
 from .connection import (
@@ -73,6 +74,10 @@ class DriverConnection(Connection):
             self.must_restore_autocommit = True
             await self._set_autocommit(is_on=False)
 
+    def can_join_commit(self) -> bool:
+        """Returns True if the core's ``commit`` may replace ``verify`` and the driver's commit."""
+        return False
+
     async def commit(self) -> None:
         await maybe_await(self.driver.commit())
 
@@ -102,6 +107,10 @@ class PsycopgConnection(DriverConnection):
             return None
         # The user's row and cursor factories may expect other columns and placeholders.
         cursor = self.driver.cursor(row_factory=lambda _: tuple)
+        if not statement.values and statement.column is None and self._can_join():
+            async with enter(cursor):  # the server can't prepare a text with two statements
+                await maybe_await(cursor.execute(statement.sql, prepare=False))
+            return None
         is_raw = any("RawCursor" in base.__name__ for base in cursor.__class__.__mro__)
         placeholder = "${}" if is_raw else "%s"
         if first is None:
@@ -128,6 +137,12 @@ class PsycopgConnection(DriverConnection):
                 "late that a newer holder has overtaken you. Open it inside the block"
             )
         return await super().must_join(block)
+
+    def can_join_commit(self) -> bool:
+        # Inside its `transaction()`, psycopg must get to reject the commit. No public name shows
+        # that state, so a version without this counter only loses the shortcut.
+        is_outermost = getattr(self.driver, "_num_transactions", None) == 0
+        return is_outermost and self.status() == "open" and self._can_join()
 
     async def commit(self) -> None:
         try:
@@ -250,6 +265,8 @@ class DriverTarget(Target):
     """A connection that the caller owns."""
 
     _connection: DriverConnection | None = None
+    _unverified: _native.Fence | None = None
+    """The fence whose check travels with the commit."""
 
     def __init__(self, given: Any, *, is_async: bool) -> None:
         super().__init__(given)
@@ -280,9 +297,17 @@ class DriverTarget(Target):
         if connection.must_restore_autocommit and not await connection.is_open():
             raise block.error("autocommit")  # a proxy hasn't passed on `autocommit = False`
 
+    async def after_body(self, block: Block) -> None:
+        connection = self._connection
+        if self.has_begun and block.options.commit and connection and connection.can_join_commit():
+            self._unverified = connection.unverified.pop(block, None)
+
     async def commit(self) -> None:
         assert self._connection is not None
-        await self._connection.commit()
+        if self._unverified is None:
+            await self._connection.commit()
+        else:
+            await self._connection.run_procedure(self._unverified, self._unverified.commit())
 
     async def roll_back(self, block: Block, error: BaseException) -> None:
         assert self._connection is not None

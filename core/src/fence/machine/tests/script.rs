@@ -169,6 +169,11 @@ impl Script {
         self.run(action)
     }
 
+    pub(super) fn commit(&mut self) -> Result<Action> {
+        let action = self.machine.commit(self.moment());
+        self.run(action)
+    }
+
     /// Returns the statements so far that contain `text`.
     pub(super) fn ran(&self, text: &str) -> Vec<&Statement> {
         self.log.iter().filter(|statement| statement.sql().contains(text)).collect()

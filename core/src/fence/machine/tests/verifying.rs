@@ -82,6 +82,24 @@ fn g11_a_caught_failure_that_aborted_the_transaction_is_no_success() {
 }
 
 #[test]
+fn g11_a_joined_commit_has_the_errors_of_the_check_and_rethrows_those_of_the_commit() {
+    let commit = |reply| fenced(Postgresql, &["x"]).on("; COMMIT", reply).commit();
+    let unknown = |setting: &str| {
+        let message = format!("unrecognized configuration parameter {setting:?}");
+        Err(DatabaseError { sqlstate: Some("42704".to_owned()), code: None, message })
+    };
+    assert_eq!(commit(Ok(None)).unwrap(), Action::Done);
+    assert_ended(commit(unknown(sql::postgresql::ENDED)));
+    assert_fails(commit(state("25P02")), ErrorKind::Unfenced, "a savepoint");
+    assert_fails(Script::new(Postgresql).commit(), ErrorKind::Unfenced, "after a fence error");
+    // A deferred trigger can fail with any code.
+    let codes = ["40001", "57014", "55P03", "23514", "22012", "42P01", "25006", "08006"];
+    for reply in codes.map(state).into_iter().chain([unknown("shop.tenant")]) {
+        assert_eq!(commit(reply).unwrap(), Action::Rethrow);
+    }
+}
+
+#[test]
 fn g11_a_commit_inside_succeeds_only_if_nothing_ran_afterwards() {
     for dialect in SQL_DIALECTS {
         let verify = |is_idle| {

@@ -94,6 +94,10 @@ public final class NativeFence implements AutoCloseable {
         return action((callId, out) -> Native.fenceVerify(handle, out));
     }
 
+    public Action commit() {
+        return action((callId, out) -> Native.fenceCommit(handle, out));
+    }
+
     public Action executed(String result) {
         byte[] value = Arguments.utf8(result, "result");
         return action((callId, out) -> Native.fenceExecuted(handle, value, out));

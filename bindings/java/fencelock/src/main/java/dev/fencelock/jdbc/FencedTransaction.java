@@ -7,6 +7,7 @@ import dev.fencelock.RustLock;
 import dev.fencelock.UnsupportedException;
 import dev.fencelock.jdbc.Fence.Session;
 import dev.fencelock.jdbc.Fence.Start;
+import java.sql.Connection;
 import java.sql.SQLException;
 import java.util.Locale;
 
@@ -49,6 +50,16 @@ public final class FencedTransaction {
         }
         run(machine.verify());
         isVerified = true;
+    }
+
+    /** Verifies the transaction and commits its connection, in one round trip if possible. */
+    void commit(Connection connection) throws SQLException {
+        if (session.isInTransaction() && Wrappers.isPlainPostgresql(connection)) {
+            run(machine.commit());
+        } else {
+            verify();
+            connection.commit();
+        }
     }
 
     /** Returns the kind of the database, and fails if the core has no fence for it. */

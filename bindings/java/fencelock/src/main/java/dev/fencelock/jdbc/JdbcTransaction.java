@@ -112,10 +112,11 @@ public final class JdbcTransaction {
             throw new SQLTransactionRollbackException(
                     "the body caught an exception of a nested call, so the transaction can't commit", nestedFailure);
         }
+        FencedTransaction outermost = writes.removeLast();
         for (FencedTransaction write : writes) {
             write.verify();
         }
-        connection.commit();
+        outermost.commit(connection);
     }
 
     private <T, E extends Exception> T runNested(Fence fence, DataSource nestedSource, TransactionBody<T, E> body)
