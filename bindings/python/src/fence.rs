@@ -58,10 +58,6 @@ impl Fence {
         Ok(self.0.verify(is_idle)?.to_json())
     }
 
-    fn commit(&mut self) -> Action {
-        Ok(self.0.commit()?.to_json())
-    }
-
     fn finish(&mut self) {
         self.0.finish();
     }

@@ -11,7 +11,6 @@ import sys
 from collections.abc import Callable
 from typing import Any
 
-from .. import _native
 from .._errors import InvalidArgument
 from .block import Block
 from .connection import (
@@ -74,10 +73,6 @@ class DriverConnection(Connection):
             self.must_restore_autocommit = True
             await self._set_autocommit(is_on=False)
 
-    def can_join_commit(self) -> bool:
-        """Returns True if the core's ``commit`` may replace ``verify`` and the driver's commit."""
-        return False
-
     async def commit(self) -> None:
         await maybe_await(self.driver.commit())
 
@@ -95,8 +90,8 @@ class PsycopgConnection(DriverConnection):
     _deferred: Statement | None = None
 
     def _can_join(self) -> bool:
-        """Returns False in the user's pipeline, and if other code watches statements or commits."""
-        parts = (getattr(self.driver, name) for name in ("commit", "cursor", "cursor_factory"))
+        """Returns False in the user's pipeline, and if other code watches the statements."""
+        parts = (getattr(self.driver, name) for name in ("cursor", "cursor_factory"))
         libraries = {str(getattr(part, "__module__", "")).partition(".")[0] for part in parts}
         return libraries == {"psycopg"} and not self.driver.info.pipeline_status
 
@@ -107,10 +102,6 @@ class PsycopgConnection(DriverConnection):
             return None
         # The user's row and cursor factories may expect other columns and placeholders.
         cursor = self.driver.cursor(row_factory=lambda _: tuple)
-        if not statement.values and statement.column is None and self._can_join():
-            async with enter(cursor):  # the server can't prepare a text with two statements
-                await maybe_await(cursor.execute(statement.sql, prepare=False))
-            return None
         is_raw = any("RawCursor" in base.__name__ for base in cursor.__class__.__mro__)
         placeholder = "${}" if is_raw else "%s"
         if first is None:
@@ -137,12 +128,6 @@ class PsycopgConnection(DriverConnection):
                 "late that a newer holder has overtaken you. Open it inside the block"
             )
         return await super().must_join(block)
-
-    def can_join_commit(self) -> bool:
-        # Inside its `transaction()`, psycopg must get to reject the commit. No public name shows
-        # that state, so a version without this counter only loses the shortcut.
-        is_outermost = getattr(self.driver, "_num_transactions", None) == 0
-        return is_outermost and self.status() == "open" and self._can_join()
 
     async def commit(self) -> None:
         try:
@@ -265,8 +250,6 @@ class DriverTarget(Target):
     """A connection that the caller owns."""
 
     _connection: DriverConnection | None = None
-    _unverified: _native.Fence | None = None
-    """The fence whose check travels with the commit."""
 
     def __init__(self, given: Any, *, is_async: bool) -> None:
         super().__init__(given)
@@ -297,17 +280,9 @@ class DriverTarget(Target):
         if connection.must_restore_autocommit and not await connection.is_open():
             raise block.error("autocommit")  # a proxy hasn't passed on `autocommit = False`
 
-    async def after_body(self, block: Block) -> None:
-        connection = self._connection
-        if self.has_begun and block.options.commit and connection and connection.can_join_commit():
-            self._unverified = connection.unverified.pop(block, None)
-
     async def commit(self) -> None:
         assert self._connection is not None
-        if self._unverified is None:
-            await self._connection.commit()
-        else:
-            await self._connection.run_procedure(self._unverified, self._unverified.commit())
+        await self._connection.commit()
 
     async def roll_back(self, block: Block, error: BaseException) -> None:
         assert self._connection is not None
