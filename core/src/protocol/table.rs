@@ -153,7 +153,12 @@ impl LockRecord {
                 self.queue.len() - 1
             }
         };
-        AcquireReply::Queued(Queued { remaining, first: position == 0, foreign: false })
+        AcquireReply::Queued(Queued {
+            remaining,
+            first: position == 0,
+            foreign: false,
+            push_floor: None,
+        })
     }
 
     /// Releases a lease or withdraws a waiter. After a release, the lock can't be acquired until

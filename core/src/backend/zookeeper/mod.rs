@@ -323,7 +323,12 @@ impl ZooKeeperInner {
                         }
                         continue;
                     }
-                    AcquireReply::Queued(Queued { remaining: None, first: false, foreign: false })
+                    AcquireReply::Queued(Queued {
+                        remaining: None,
+                        first: false,
+                        foreign: false,
+                        push_floor: None,
+                    })
                 }
                 (NodeState::Granted(token), Some(heartbeat)) => {
                     let deadline = tokio::select! {

@@ -35,6 +35,7 @@ mod handshake;
 mod keys;
 mod late_requests;
 mod limits;
+mod pushed_grants;
 mod quorum;
 mod release;
 mod renew;
