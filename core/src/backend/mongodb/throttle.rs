@@ -4,6 +4,7 @@
 //! grows with the square of the number of concurrent updates.
 
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicI32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -12,7 +13,10 @@ use super::backlog::Entry;
 use crate::name::Name;
 
 /// The most updates of one lock in flight. A single one would leave a distant server idle.
-const MAX_IN_FLIGHT: usize = 4;
+const MAX_IN_FLIGHT: u32 = 4;
+/// Above this many holders, updates go one at a time. Each then takes longer than the pause between
+/// the others, so a repeated update would keep losing to newer ones.
+const MAX_HOLDERS_FOR_OVERLAP: i32 = 100;
 
 /// The state of each lock name in use.
 #[derive(Default)]
@@ -21,6 +25,8 @@ pub(super) struct Throttle(Mutex<HashMap<Name, Weak<Updates>>>);
 /// The updates of one lock.
 pub(super) struct Updates {
     semaphore: Arc<Semaphore>,
+    /// The number of holders in the last reply.
+    holders: AtomicI32,
     /// The releases that wait for a permit; see `group.rs`.
     waiting: Mutex<Vec<Entry>>,
 }
@@ -33,7 +39,14 @@ pub(super) struct Permit {
 
 impl Updates {
     pub(super) async fn permit(self: Arc<Self>) -> Permit {
-        Permit { _permit: self.semaphore.clone().acquire_owned().await.ok(), _updates: self }
+        let is_large = self.holders.load(Ordering::Relaxed) > MAX_HOLDERS_FOR_OVERLAP;
+        let share = if is_large { MAX_IN_FLIGHT } else { 1 };
+        let permit = self.semaphore.clone().acquire_many_owned(share).await;
+        Permit { _permit: permit.ok(), _updates: self }
+    }
+
+    pub(super) fn record_holders(&self, count: i32) {
+        self.holders.store(count, Ordering::Relaxed);
     }
 
     pub(super) fn waiting(&self) -> MutexGuard<'_, Vec<Entry>> {
@@ -52,8 +65,12 @@ impl Throttle {
             if names.len() == names.capacity() {
                 names.retain(|_, updates| updates.strong_count() > 0);
             }
-            let semaphore = Arc::new(Semaphore::new(MAX_IN_FLIGHT));
-            let updates = Arc::new(Updates { semaphore, waiting: Mutex::default() });
+            let semaphore = Arc::new(Semaphore::new(MAX_IN_FLIGHT as usize));
+            let updates = Arc::new(Updates {
+                semaphore,
+                holders: AtomicI32::new(0),
+                waiting: Mutex::default(),
+            });
             names.insert(name.clone(), Arc::downgrade(&updates));
             updates
         })
@@ -76,5 +93,15 @@ mod tests {
         assert!(permit("a").is_none());
         drop(permits);
         assert!(permit("a").is_some());
+    }
+
+    #[test]
+    fn a_name_with_many_holders_has_one_turn() {
+        let updates = Throttle::default().updates(&Name::new("a").unwrap());
+        for (holders, turns) in [(100, 4), (101, 1)] {
+            updates.record_holders(holders);
+            let permits = [0; 5].map(|_| updates.clone().permit().now_or_never());
+            assert_eq!(permits.iter().flatten().count(), turns);
+        }
     }
 }
