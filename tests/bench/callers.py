@@ -5,7 +5,8 @@ usage: callers.py URL
 A worker prints a line when it's ready. It then reads requests: [WAY, NAME, CALLERS, WORK, END].
 Each reply has the `calls`, as [requested, entered, left, returned]. All times are seconds of the
 system's monotonic clock. The callers arrive within 0.1 s, and begin no call after END. If WAY has
-the word `rests`, they pause for as long as WORK after each call.
+the word `rests`, they pause for as long as WORK after each call. With the word `tokens`, the
+reply's `tokens` has [entered, token] for each lease.
 """
 
 import asyncio
@@ -105,14 +106,19 @@ def run(way: str, name: str, callers: int, work: float, end: float) -> object:
         return {"calls": asyncio.run(in_tasks(new_lock(way, name), callers, work))}
     mutex = threading.Lock() if "mutex" in way else nullcontext()
 
+    tokens: list[tuple[float, int]] = []
+
     def call() -> tuple[float, float]:
-        with mutex, any_lock(way, name):
+        with mutex, any_lock(way, name) as lease:
             entered = now()
+            if "tokens" in way and isinstance(lease, fencelock.Lease):
+                tokens.append((entered, lease.token))
             if work:
                 time.sleep(work)
             return entered, now()
 
-    return {"calls": in_threads(callers, end, call, work if "rests" in way else 0)}
+    calls = in_threads(callers, end, call, work if "rests" in way else 0)
+    return {"calls": calls, "tokens": tokens}
 
 
 def serve(handle: Callable[[str, str, int, float, float], object]) -> None:

@@ -55,7 +55,7 @@ class Rig(ExitStack):
         self.callback(self.enter_context(process).kill)
         return process
 
-    def workers(self, count: int, file: str, *urls: str) -> list[Process]:
+    def workers(self, count: int, file: str, *urls: str, **variables: str) -> list[Process]:
         """Starts workers, and waits until they are ready. `callers.py` describes them."""
         command = [sys.executable, HERE / file]
         if file.endswith(".java"):
@@ -63,7 +63,7 @@ class Rig(ExitStack):
             # The second compiler would still take most of a small machine during the measurement.
             command = ["java", "-XX:TieredStopAtLevel=1", "-cp", f"{TARGET}/bench:{libraries}"]
             command.append(Path(file).stem)
-        workers = [self.start(*command, *urls) for _ in range(count)]
+        workers = [self.start(*command, *urls, **variables) for _ in range(count)]
         for worker in workers:
             worker.receive()
         return workers

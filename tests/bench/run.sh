@@ -9,7 +9,8 @@
 # --quick                     runs few rounds, and changes no page
 # BUILT=yes                   uses the wheel that is installed, which must be optimised, and the last builds of build.sh
 # PROFILE=dev                 tries the features with unoptimised builds, and changes no page
-# BEFORE=FOLDER               compares the features with an earlier build, whose unpacked wheel is in this folder
+# BEFORE=FOLDER               compares the features with an earlier build, whose unpacked wheel is in this folder.
+#                             The table `mixed` needs it, and is otherwise left out
 # FENCELOCK_TEST_DISK=FOLDER  holds the servers' data, instead of /var/tmp
 set -euo pipefail
 cd "$(dirname "$0")/../.."
@@ -17,7 +18,7 @@ out=target/bench
 quick= rounds=3 features=
 if [[ ${1:-} == features ]]; then features=$1 && shift; fi
 if [[ ${1:-} == --quick ]]; then quick=$1 rounds=1 && shift; fi
-all="hot-redis hot-mongodb hot-zookeeper sale lone crowd replicas sentinel restarts languages"
+all="hot-redis hot-mongodb hot-zookeeper processes ${BEFORE:+mixed }sale lone crowd replicas sentinel restarts languages"
 tables=${*:-$all}
 fail() { echo "$1" >&2 && exit 1; }
 [[ $features ]] || for table in $tables; do [[ " $all " == *" $table "* ]] || fail "unknown table $table; expected one of $all"; done
@@ -56,7 +57,7 @@ measure() {
 	case $1 in
 	hot-*) over_link "$1" "redis,${1#hot-}" ;;
 	sale) over_link sale redis,postgresql ;;
-	lone | crowd) over_link "$1" redis,mongodb,zookeeper ;;
+	processes | mixed | lone | crowd) over_link "$1" redis,mongodb,zookeeper ;;
 	replicas | sentinel) over_link "$1" redis ;;
 	restarts) .venv/bin/python tests/bench/restarts.py $rounds ;;
 	languages) on_loopback languages redis && on_loopback curator zookeeper ;;

@@ -5,6 +5,7 @@ usage: tables.py SECTION ROUNDS
 A way is a list of words, such as "redis-py mutex", from which a worker builds its lock.
 """
 
+import os
 import random
 import sys
 import time
@@ -175,6 +176,57 @@ def hot(server: str, rig: Rig, rounds: int) -> Rows:
     yield [f"On {server}", *(cell for title in loads for cell in (title, "Longest wait"))]
     for way, title in (FENCELOCK | peers).items():
         yield [title, *(cell for load in best for cell in cells(runs[(*load, way)], best[load]))]
+
+
+def processes(rig: Rig, rounds: int) -> Rows:
+    """Compares fencelock with the best peer, with one caller in each process."""
+    loads = list(product((2, 16), (0.0005, 0.05)))
+
+    def row(server: str, own: Rig) -> list[str]:
+        url = own.link(server)
+        in_python = own.workers(16, "callers.py", url)
+        workers = {"fencelock": in_python}
+        for peer in PEERS[server]:
+            if peer in IN_JAVA:
+                workers[peer] = own.workers(16, "Callers.java", url)
+            else:
+                workers[peer] = workers[f"{peer} eager"] = in_python
+        for way in workers:
+            contend(workers[way], way, 1, seconds=3 if way in IN_JAVA else 0.1)  # warms up
+
+        def run(key: tuple[int, float, str]) -> Run:
+            count, work, way = key
+            return contend(workers[way][:count], way, 1, work)
+
+        runs = in_rounds([(*load, way) for load in loads for way in workers], rounds, run)
+        figures = [server]
+        for load in loads:
+            ours, *peers = (runs[(*load, way)] for way in workers)
+            figures.append(cells(ours, max(peers, key=rate))[0])
+        return figures
+
+    yield ["fencelock", *(f"{count} processes, {work * 1e3:g} ms" for count, work in loads)]
+    for server in PEERS:
+        with Rig() as own:
+            yield row(server, own)
+
+
+def mixed(rig: Rig, rounds: int) -> Rows:
+    """Lets this build contend with an earlier one, and fails if either side starves."""
+    yield ["Backend", "Callers in each process", "Grants", "Share of this build", "Longest wait"]
+    for server in PEERS:
+        url = rig.link(server)
+        workers = rig.workers(2, "callers.py", url)
+        workers += rig.workers(2, "callers.py", url, PYTHONPATH=os.environ["BEFORE"])
+        for way, callers in [("fencelock", 1), ("fencelock", CALLERS), ("fair", CALLERS)]:
+            run = contend(workers, f"{way} tokens", callers, 0.001, rounds * SECONDS)
+            tokens = [token for _, token in sorted(t for r in run.replies for t in r["tokens"])]
+            assert len(tokens) == len(run.calls), f"{server}: a lease has no token"
+            assert all(a < b for a, b in pairwise(tokens)), f"{server}: a token hasn't risen"
+            share = sum(len(reply["calls"]) for reply in run.replies[:2]) / len(tokens)
+            assert 0.25 < share < 0.75, f"{server}: this build got {share:.0%} of the grants"
+            load = f"{callers}, `fair=True`" if way == "fair" else str(callers)
+            yield [server, load, f"{len(tokens):,}", f"{share * 100:.0f} %", f"{run.longest:.2f} s"]
 
 
 def sale(rig: Rig, rounds: int) -> Rows:
@@ -364,6 +416,8 @@ def sentinel(rig: Rig, rounds: int) -> Rows:
 
 SECTIONS: dict[str, Callable[[Rig, int], Rows]] = {
     **{f"hot-{server.lower()}": partial(hot, server) for server in PEERS},
+    "processes": processes,
+    "mixed": mixed,
     "sale": sale,
     "lone": lone,
     "crowd": crowd,
