@@ -67,14 +67,20 @@ impl ZooKeeperInner {
 /// Returns true if a transaction is known to have deleted all nodes.
 async fn delete_together(heartbeat: &Heartbeat, nodes: &[Arc<LockNode>]) -> bool {
     let paths = nodes.iter().filter_map(|node| node.path());
-    let marked = nodes.iter().filter(|node| node.needs_marker.load(Ordering::Acquire));
-    let marked = marked.filter_map(|node| node.path());
+    let needs_marker = |node: &&Arc<LockNode>| node.needs_marker.load(Ordering::Acquire);
+    let marked = nodes.iter().filter(needs_marker).filter_map(|node| node.path());
     // A marker repeats its node's path twice. A waiter that sees no marker lists the directory.
-    let all_paths = paths.clone().chain(marked.clone().flat_map(|path| [path; 2]));
+    let all_paths = paths.chain(marked.flat_map(|path| [path; 2]));
     let has_room = heartbeat.session.count_fitting(all_paths.clone()) == all_paths.count();
-    let mut operations = Vec::from_iter(marked.filter(|_| has_room).flat_map(marker_operations));
-    let first_node = operations.len();
-    operations.extend(paths.map(|path| Operation::Delete(path.to_owned())));
+    let (mut operations, mut first_delete) = (Vec::new(), None);
+    for node in nodes {
+        let Some(path) = node.path() else { continue };
+        if has_room && needs_marker(&node) {
+            operations.extend(marker_operations(path));
+        }
+        first_delete.get_or_insert(operations.len());
+        operations.push(Operation::Delete(path.to_owned()));
+    }
     let set_sent = |is_sent| {
         nodes
             .iter()
@@ -94,7 +100,7 @@ async fn delete_together(heartbeat: &Heartbeat, nodes: &[Arc<LockNode>]) -> bool
             Err((_, RequestError::SessionEnded)) => break,
             Err((index, _)) => {
                 // If the first node still exists, no earlier attempt can explain a missing node.
-                set_sent(tried_before && index.is_none_or(|index| index <= first_node));
+                set_sent(tried_before && index <= first_delete);
                 break;
             }
         }

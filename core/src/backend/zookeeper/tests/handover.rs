@@ -194,3 +194,19 @@ async fn g6_a_release_with_a_marker_reports_a_loss_and_needs_no_permission_to_cr
         fixture.poll_until_granted(&waiting).await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
+async fn g8_a_repeated_batch_reports_a_loss_although_it_fails_at_a_marker() {
+    let fixture = Fixture::new().await;
+    let name = Name::new("other").unwrap();
+    let unmarked = Arc::new(LockRequest { name, ..Arc::into_inner(waiter(TTL)).unwrap() });
+    let first = (unmarked.clone(), expect_granted(fixture.enqueue(&unmarked).await));
+    let (marked, token) = hold_after_a_wait(&fixture, &fixture.zookeeper).await;
+    fixture.delete_node_of(&marked).await;
+    fixture.raw.delete(&fixture.directory(), None).await.unwrap();
+    fixture.proxy.once(Frame::Reply(Op::Multi), Action::Close);
+    assert!(!fixture.zookeeper.release_batch(vec![first, (marked.clone(), token)]).await.unwrap());
+    assert_eq!(fixture.release(&marked).await, ReleaseReply::Lost);
+    assert_eq!(fixture.release(&unmarked).await, ReleaseReply::Released);
+}
