@@ -36,9 +36,21 @@ impl Backlog {
         self.0.range_mut((sent, Duration::ZERO)..).for_each(|(_, progress)| *progress = now);
     }
 
-    /// Returns the end of a round's wait for its replies, if the backlog has moved it beyond `now`.
-    pub(super) fn later_end(&self, round: Round, wait: Duration, now: Instant) -> Option<Instant> {
+    /// Returns the time of a round's retry, if the backlog has moved it beyond `now`.
+    pub(super) fn later_retry(
+        &self,
+        round: Round,
+        delay: Duration,
+        now: Instant,
+    ) -> Option<Instant> {
         let progress = self.0.get(&round).filter(|&&progress| progress > round.0)?;
-        Some(progress.plus(wait)).filter(|&end| end > now)
+        Some(progress.plus(delay)).filter(|&retry| retry > now)
+    }
+
+    /// Returns the end of a batch's timeout. That is within half the batch's longest `ttl`, because
+    /// the progress may be another shard's, and a silent connection must be replaced in time.
+    pub(super) fn timeout_end(&self, sent: Instant, timeout: Duration, ttl: Duration) -> Instant {
+        let round = self.0.range((sent, Duration::ZERO)..=(sent, ttl)).next();
+        round.map_or(sent, |(_, progress)| *progress).plus(timeout).min(sent.plus(ttl / 2))
     }
 }

@@ -51,6 +51,17 @@ fn g2_the_delay_of_a_retry_counts_from_the_last_reply_of_a_backlog() {
 }
 
 #[test]
+fn g2_a_backlog_extends_a_timeout_up_to_half_the_longest_ttl_of_the_batch() {
+    let (mut entries, round) = first_round(100);
+    let end = |entries: &Entries, ttl| entries.backlog.timeout_end(at(10_000), ms(6_000), ms(ttl));
+    assert_eq!(end(&entries, 30_000), at(16_000));
+    renewed(&round[..40]).report(&mut entries, at(15_000));
+    assert_eq!(end(&entries, 30_000), at(21_000));
+    renewed(&round[40..80]).report(&mut entries, at(20_000));
+    assert_eq!([30_000, 60_000].map(|ttl| end(&entries, ttl)), [at(25_000), at(26_000)]);
+}
+
+#[test]
 fn g2_an_error_or_a_reply_to_a_later_request_postpones_no_retry() {
     let (mut entries, round) = first_round(100);
     let results = Ok(vec![Err(Error::unavailable("the shard is down"))]);
