@@ -6,8 +6,11 @@
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicI32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::timeout;
+use tokio_util::task::TaskTracker;
 
 use super::backlog::Entry;
 use crate::name::Name;
@@ -17,16 +20,21 @@ const MAX_IN_FLIGHT: u32 = 4;
 /// Above this many holders, updates go one at a time. Each then takes longer than the pause between
 /// the others, so a repeated update would keep losing to newer ones.
 const MAX_HOLDERS_FOR_OVERLAP: i32 = 100;
+/// The longest time for which such an update lets renewals go first, because one of them may hang.
+const MAX_DELAY_FOR_RENEWALS: Duration = Duration::from_secs(1);
 
 /// The state of each lock name in use.
-#[derive(Default)]
-pub(super) struct Throttle(Mutex<HashMap<Name, Weak<Updates>>>);
+pub(super) struct Throttle {
+    names: Mutex<HashMap<Name, Weak<Updates>>>,
+    renewals: TaskTracker,
+}
 
 /// The updates of one lock.
 pub(super) struct Updates {
     semaphore: Arc<Semaphore>,
     /// The number of holders in the last reply.
     holders: AtomicI32,
+    renewals: TaskTracker,
     /// The releases that wait for a permit; see `group.rs`.
     waiting: Mutex<Vec<Entry>>,
 }
@@ -42,6 +50,9 @@ impl Updates {
         let is_large = self.holders.load(Ordering::Relaxed) > MAX_HOLDERS_FOR_OVERLAP;
         let share = if is_large { MAX_IN_FLIGHT } else { 1 };
         let permit = self.semaphore.clone().acquire_many_owned(share).await;
+        if is_large && !self.renewals.is_empty() {
+            let _ = timeout(MAX_DELAY_FOR_RENEWALS, self.renewals.wait()).await;
+        }
         Permit { _permit: permit.ok(), _updates: self }
     }
 
@@ -55,12 +66,19 @@ impl Updates {
 }
 
 impl Throttle {
+    /// Creates a throttle, whose updates of large locks give way to these renewals.
+    pub(super) fn new(renewals: &TaskTracker) -> Self {
+        // Only the wait for a closed tracker ends.
+        renewals.close();
+        Throttle { names: Mutex::default(), renewals: renewals.clone() }
+    }
+
     pub(super) async fn permit(&self, name: &Name) -> Permit {
         self.updates(name).permit().await
     }
 
     pub(super) fn updates(&self, name: &Name) -> Arc<Updates> {
-        let mut names = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
         names.get(name).and_then(Weak::upgrade).unwrap_or_else(|| {
             if names.len() == names.capacity() {
                 names.retain(|_, updates| updates.strong_count() > 0);
@@ -69,6 +87,7 @@ impl Throttle {
             let updates = Arc::new(Updates {
                 semaphore,
                 holders: AtomicI32::new(0),
+                renewals: self.renewals.clone(),
                 waiting: Mutex::default(),
             });
             names.insert(name.clone(), Arc::downgrade(&updates));
@@ -85,11 +104,11 @@ mod tests {
 
     #[test]
     fn each_name_has_four_turns_and_unused_names_are_forgotten() {
-        let throttle = Throttle::default();
+        let throttle = Throttle::new(&TaskTracker::new());
         let permit = |name: &str| throttle.permit(&Name::new(name).unwrap()).now_or_never();
         let permits = [0; 4].map(|_| permit("a").unwrap());
         assert!((0..1_000).all(|number| permit(&number.to_string()).is_some()));
-        assert!(throttle.0.lock().unwrap().len() < 10);
+        assert!(throttle.names.lock().unwrap().len() < 10);
         assert!(permit("a").is_none());
         drop(permits);
         assert!(permit("a").is_some());
@@ -97,11 +116,25 @@ mod tests {
 
     #[test]
     fn a_name_with_many_holders_has_one_turn() {
-        let updates = Throttle::default().updates(&Name::new("a").unwrap());
+        let updates = Throttle::new(&TaskTracker::new()).updates(&Name::new("a").unwrap());
         for (holders, turns) in [(100, 4), (101, 1)] {
             updates.record_holders(holders);
             let permits = [0; 5].map(|_| updates.clone().permit().now_or_never());
             assert_eq!(permits.iter().flatten().count(), turns);
         }
+    }
+
+    #[tokio::test]
+    async fn g2_only_a_name_with_many_holders_gives_way_to_renewals_and_not_forever() {
+        let renewals = TaskTracker::new();
+        let updates = Throttle::new(&renewals).updates(&Name::new("a").unwrap());
+        let renewal = renewals.token();
+        assert!(updates.clone().permit().now_or_never().is_some());
+        updates.record_holders(101);
+        drop(updates.clone().permit().await);
+        let mut permit = updates.permit().boxed();
+        assert!((&mut permit).now_or_never().is_none());
+        drop(renewal);
+        assert!(permit.now_or_never().is_some());
     }
 }
