@@ -107,9 +107,9 @@ class PsycopgConnection(DriverConnection):
         if first is None:
             return await run_on_cursor(cursor, statement, placeholder)
         try:
-            async with enter(self.driver.pipeline()):
-                for each in (first, statement):
-                    await maybe_await(cursor.execute(each.format(placeholder), each.values))
+            async with enter(self.driver.cursor()) as other, enter(self.driver.pipeline()):
+                for runner, each in ((other, first), (cursor, statement)):
+                    await maybe_await(runner.execute(each.format(placeholder), each.values))
             return await maybe_await(cursor.fetchone())
         except BaseException as error:
             if not self.driver.closed and self.driver.info.pipeline_status:
