@@ -91,7 +91,7 @@ impl LockMonitor {
 
     /// Stops watching the lock for a waiter.
     pub(super) fn unwatch(&self, name: &Name, owner: OwnerId) {
-        if self.waiters().remove(name, owner, Instant::now()) {
+        if self.waiters().remove(name, owner) {
             self.changed.notify_waiters();
         }
     }

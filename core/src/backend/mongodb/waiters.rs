@@ -20,9 +20,6 @@ const MIN_INTERVAL_PER_HANDOVER: Duration = Duration::from_millis(5);
 const MAX_INTERVAL_PER_HANDOVER: Duration = Duration::from_millis(100);
 /// A client asks for events within this many handovers, because each write wakes all such clients.
 const MAX_HANDOVERS_WITH_EVENTS: u32 = 12;
-/// A wait is quick if it takes at most this time for each handover. The few reads of such a wait
-/// cost the server less than a cursor of the change stream.
-const QUICK_HANDOVER: Duration = Duration::from_millis(30);
 /// The first waiter's head start after an expiry. Each other client adds up to the same at random.
 const HEAD_START: Duration = Duration::from_millis(100);
 
@@ -56,8 +53,6 @@ pub(super) struct WaiterTable {
     locks: HashMap<Name, WatchedLock>,
     /// True while the change stream misses no event, which includes the pauses between its cursors.
     pub(super) has_stream: bool,
-    /// The lock of the last wait, if that wait was quick.
-    quick_lock: Option<Name>,
 }
 
 struct WatchedLock {
@@ -68,10 +63,6 @@ struct WatchedLock {
     /// The last time at which `ahead` changed.
     moved_at: Instant,
     read_at: Instant,
-    /// The time until which this wait counts as quick.
-    quick_until: Instant,
-    /// True while a single waiter expects another quick wait, and so asks for no events.
-    is_quick: bool,
     /// The delay after an expiry, unless the client has the first waiter.
     backup_delay: Duration,
 }
@@ -84,8 +75,6 @@ impl WaiterTable {
             ahead: position.ahead,
             moved_at: now,
             read_at: Instant::NEVER,
-            quick_until: now.plus(QUICK_HANDOVER * (position.ahead / waiter.limit + 1)),
-            is_quick: self.quick_lock.as_ref() == Some(&waiter.name),
             backup_delay: HEAD_START.mul_f64(1.0 + waiter.owner.fraction()),
         });
         lock.owners.insert(waiter.owner);
@@ -98,13 +87,9 @@ impl WaiterTable {
     }
 
     /// Removes a waiter. Returns true if it was the last one of its lock.
-    pub(super) fn remove(&mut self, name: &Name, owner: OwnerId, now: Instant) -> bool {
+    pub(super) fn remove(&mut self, name: &Name, owner: OwnerId) -> bool {
         let Some(lock) = self.locks.get_mut(name) else { return false };
-        if !lock.owners.remove(&owner) || !lock.owners.is_empty() {
-            return false;
-        }
-        self.quick_lock = (now < lock.quick_until).then(|| name.clone());
-        self.locks.remove(name).is_some()
+        lock.owners.remove(&owner) && lock.owners.is_empty() && self.locks.remove(name).is_some()
     }
 
     /// Returns true if a waiter is near the head of its queue.
@@ -153,7 +138,7 @@ impl WatchedLock {
     }
 
     fn wants_events(&self) -> bool {
-        !self.is_quick && self.handovers() <= MAX_HANDOVERS_WITH_EVENTS
+        self.handovers() <= MAX_HANDOVERS_WITH_EVENTS
     }
 
     fn time_until_poll(&self, position: Position) -> Duration {
@@ -162,7 +147,6 @@ impl WatchedLock {
     }
 
     fn schedule_read(&mut self, position: Position, has_stream: bool, now: Instant) {
-        self.is_quick &= now < self.quick_until && self.owners.len() == 1;
         let handovers_passed = self.ahead.saturating_sub(position.ahead) / self.limit;
         let time_per_handover = self.moved_at.until(now) / handovers_passed.max(1);
         if std::mem::replace(&mut self.ahead, position.ahead) != position.ahead {

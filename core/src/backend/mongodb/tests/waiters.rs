@@ -23,7 +23,7 @@ fn g4_the_position_and_the_next_expiry_decide_when_a_lock_is_read() {
         let waiter = waiter_with_limit("n", TTL, "", limit);
         table.insert(&waiter, Position { ahead, expires_in_ms }, at(0));
         assert_eq!((table.next_read_at(), table.wants_events()), (Some(at(read_at)), wants_events));
-        table.remove(&waiter.name, waiter.owner, at(0));
+        table.remove(&waiter.name, waiter.owner);
         assert_eq!((table.next_read_at(), table.wants_events()), (None, false));
     }
 }
@@ -61,41 +61,4 @@ fn a_queue_that_rarely_moves_is_read_less_often() {
         table.finish_read(&reads[0], &snapshot, at(100));
         assert_eq!(table.next_read_at(), Some(at(read_at)));
     }
-}
-
-#[test]
-fn a_wait_after_a_quick_one_asks_for_no_events_until_it_is_slow_or_has_company() {
-    let (mut table, position) =
-        (WaiterTable::default(), Position { ahead: 1, expires_in_ms: 30_000 });
-    table.has_stream = true;
-    let [first, second, other] = ["n", "n", "m"].map(|name| waiter(name, TTL));
-    let mut wait = |it: &LockRequest, start, end| {
-        table.insert(it, position, at(start));
-        let plan = (table.wants_events(), table.next_read_at());
-        table.remove(&it.name, it.owner, at(end));
-        plan
-    };
-    assert_eq!(wait(&first, 0, 60), (true, Some(at(500))));
-    assert_eq!(wait(&first, 100, 159), (true, Some(at(600))));
-    assert_eq!(wait(&first, 200, 201), (false, Some(at(210))));
-    assert_eq!(wait(&other, 300, 301), (true, Some(at(800))));
-
-    table.insert(&other, position, at(400));
-    for (now, wants_events) in [(459, false), (460, true)] {
-        let reads = table.begin_reads(at(now));
-        table.finish_read(
-            &reads[0],
-            &LockSnapshot { queued: vec![other.owner], position },
-            at(now),
-        );
-        assert_eq!(table.wants_events(), wants_events);
-    }
-
-    let mut table = WaiterTable::default();
-    table.insert(&first, position, at(0));
-    table.remove(&first.name, first.owner, at(1));
-    table.insert(&first, position, at(2));
-    assert!(!table.wants_events());
-    table.insert(&second, position, at(3));
-    assert!(table.wants_events(), "the cursor serves several waits");
 }

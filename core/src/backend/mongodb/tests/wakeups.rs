@@ -102,11 +102,7 @@ async fn g5_events_reach_waiters_of_other_clients() {
     expect_queued(other.acquire(&waiting, AcquireMode::Enqueue).await.unwrap());
     // The second waiter keeps the stream open, and no read can wake the first.
     expect_queued(other.acquire(&waiter("n", TTL), AcquireMode::Enqueue).await.unwrap());
-    other.inner.monitor.waiters().remove(
-        &waiting.name,
-        waiting.owner,
-        crate::runtime::clock::Instant::NEVER,
-    );
+    other.inner.monitor.waiters().remove(&waiting.name, waiting.owner);
     wait_until("a stream", || async { other.inner.monitor.waiters().has_stream }).await;
     fixture.release(&holder, token).await;
     assert_eq!(next_notice(&inbox).await, Notification::Changed);
@@ -120,11 +116,7 @@ async fn g5_a_release_wakes_a_waiter_of_its_own_client_without_events_or_reads()
     let waiting = waiter("n", TTL);
     let inbox = fixture.registry.add_waiter(waiting.owner);
     expect_queued(fixture.enqueue(&waiting).await);
-    fixture.mongo.inner.monitor.waiters().remove(
-        &waiting.name,
-        waiting.owner,
-        crate::runtime::clock::Instant::NEVER,
-    );
+    fixture.mongo.inner.monitor.waiters().remove(&waiting.name, waiting.owner);
     fixture.release(&holder, token).await;
     assert_eq!(next_notice(&inbox).await, Notification::Changed);
 }
@@ -381,11 +373,7 @@ async fn g4_a_cooldown_wakes_the_first_waiter() {
         expect_queued(fixture.enqueue(waiter).await);
     }
     // Now no read can wake the first waiter, only an event.
-    fixture.mongo.inner.monitor.waiters().remove(
-        &first.name,
-        first.owner,
-        crate::runtime::clock::Instant::NEVER,
-    );
+    fixture.mongo.inner.monitor.waiters().remove(&first.name, first.owner);
     for waiter in [&first, &second] {
         fixture.set_time(&queue_field(waiter, "s"), 3_600_000).await;
     }
