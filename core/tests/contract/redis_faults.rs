@@ -291,6 +291,8 @@ async fn g4_each_frozen_process_delays_a_sleeping_waiter_by_about_a_second_slow(
         tokio::time::sleep(ms(1_100)).await;
         let waiting = spawn_waiter(&client, &lock).await;
         others.iter_mut().for_each(|other| other.freeze());
+        // Within 0.25 s of its last request, a waiter would get the full ttl.
+        tokio::time::sleep(ms(300)).await;
         let start = Instant::now();
         holder.release().await.unwrap();
         let lease = expect_soon("the handover", waiting).await.unwrap();
