@@ -14,6 +14,7 @@ use tokio_util::task::TaskTracker;
 
 use super::backlog::Entry;
 use crate::name::Name;
+use crate::protocol::messages::AcquireMode;
 
 /// The most updates of one lock in flight. A single one would leave a distant server idle.
 const MAX_IN_FLIGHT: u32 = 4;
@@ -48,9 +49,13 @@ pub(super) struct Permit {
 impl Updates {
     pub(super) async fn permit(self: Arc<Self>) -> Permit {
         let is_large = self.holders.load(Ordering::Relaxed) > MAX_HOLDERS_FOR_OVERLAP;
-        let share = if is_large { MAX_IN_FLIGHT } else { 1 };
+        self.take_permit(is_large).await
+    }
+
+    async fn take_permit(self: Arc<Self>, goes_alone: bool) -> Permit {
+        let share = if goes_alone { MAX_IN_FLIGHT } else { 1 };
         let permit = self.semaphore.clone().acquire_many_owned(share).await;
-        if is_large && !self.renewals.is_empty() {
+        if goes_alone && !self.renewals.is_empty() {
             let _ = timeout(MAX_DELAY_FOR_RENEWALS, self.renewals.wait()).await;
         }
         Permit { _permit: permit.ok(), _updates: self }
@@ -73,8 +78,13 @@ impl Throttle {
         Throttle { names: Mutex::default(), renewals: renewals.clone() }
     }
 
-    pub(super) async fn permit(&self, name: &Name) -> Permit {
-        self.updates(name).permit().await
+    /// Returns the permit for an acquire. Polls always overlap, because a hundred readers may have to
+    /// claim one handover.
+    pub(super) async fn permit(&self, name: &Name, mode: AcquireMode) -> Permit {
+        match mode {
+            AcquireMode::Poll => self.updates(name).take_permit(false).await,
+            _ => self.updates(name).permit().await,
+        }
     }
 
     pub(super) fn updates(&self, name: &Name) -> Arc<Updates> {
@@ -105,7 +115,9 @@ mod tests {
     #[test]
     fn each_name_has_four_turns_and_unused_names_are_forgotten() {
         let throttle = Throttle::new(&TaskTracker::new());
-        let permit = |name: &str| throttle.permit(&Name::new(name).unwrap()).now_or_never();
+        let permit = |name: &str| {
+            throttle.permit(&Name::new(name).unwrap(), AcquireMode::Enqueue).now_or_never()
+        };
         let permits = [0; 4].map(|_| permit("a").unwrap());
         assert!((0..1_000).all(|number| permit(&number.to_string()).is_some()));
         assert!(throttle.names.lock().unwrap().len() < 10);
@@ -115,11 +127,13 @@ mod tests {
     }
 
     #[test]
-    fn a_name_with_many_holders_has_one_turn() {
-        let updates = Throttle::new(&TaskTracker::new()).updates(&Name::new("a").unwrap());
-        for (holders, turns) in [(100, 4), (101, 1)] {
+    fn a_name_with_many_holders_has_one_turn_except_for_polls() {
+        use AcquireMode::{Enqueue, Poll};
+        let (throttle, name) = (Throttle::new(&TaskTracker::new()), Name::new("a").unwrap());
+        let updates = throttle.updates(&name);
+        for (holders, mode, turns) in [(100, Enqueue, 4), (101, Enqueue, 1), (101, Poll, 4)] {
             updates.record_holders(holders);
-            let permits = [0; 5].map(|_| updates.clone().permit().now_or_never());
+            let permits = [0; 5].map(|_| throttle.permit(&name, mode).now_or_never());
             assert_eq!(permits.iter().flatten().count(), turns);
         }
     }
