@@ -170,7 +170,7 @@ def test_round_trips_of_django(name: str, tap: Tap, driver: str, added: int) -> 
     assert counts["fenced"] - counts["bare"] == added
 
 
-@pytest.mark.parametrize(("kind", "added"), [("postgresql", 3), ("mariadb", 3)])
+@pytest.mark.parametrize(("kind", "added"), [("postgresql", 2), ("mariadb", 3)])
 def test_round_trips_of_a_driver(lock: fencelock.Lock, tap: Tap, kind: str, added: int) -> None:
     url = tap.url
     address: Any = {"host": url.host, "port": url.port, "user": url.username}

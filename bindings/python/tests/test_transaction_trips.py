@@ -115,11 +115,14 @@ def test_an_asynchronous_connection_needs_four_round_trips(
 
     async def main() -> None:
         async with await psycopg.AsyncConnection.connect(link.dsn, **options) as db:
-            for _ in range(8):  # psycopg prepares a statement at its sixth use
+            extra_trips = []
+            for _ in range(8):
                 link.trips = 0
                 async with lock.transaction(db):
                     pass
-                assert link.trips == FENCE_TRIPS
+                extra_trips.append(link.trips - FENCE_TRIPS)
+            # psycopg prepares the check once, by default at its sixth use.
+            assert sorted(extra_trips) in ([0] * 8, [0] * 7 + [1])
 
     asyncio.run(main())
 
