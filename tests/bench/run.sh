@@ -10,7 +10,7 @@
 # BUILT=yes                   uses the wheel that is installed, which must be optimised, and the last builds of build.sh
 # PROFILE=dev                 tries the features with unoptimised builds, and changes no page
 # BEFORE=FOLDER               compares the features with an earlier build, whose unpacked wheel is in this folder.
-#                             The table `mixed` needs it, and is otherwise left out
+#                             It also adds the table `mixed`, in which both builds contend. No page has that table
 # FENCELOCK_TEST_DISK=FOLDER  holds the servers' data, instead of /var/tmp
 set -euo pipefail
 cd "$(dirname "$0")/../.."
@@ -69,7 +69,7 @@ for table in $tables; do
 	SECONDS=0
 	if ! measure "$table" | tee "$out/$table.md"; then
 		failed+=" $table"
-	elif [[ ! $quick ]]; then
+	elif [[ ! $quick && $table != mixed ]]; then
 		tests/scripts/publish.py "$table" <"$out/$table.md"
 		if [[ $table == languages ]]; then tests/scripts/draw_speed.py; fi
 	fi
