@@ -27,7 +27,7 @@ fn retries(entries: &mut Entries, now: u64) -> usize {
 
 /// The regular renewals of 400 leases take 12 s, although they are due every 10 s.
 #[test]
-fn g2_a_server_that_cannot_keep_up_with_the_renewals_costs_no_lease() {
+fn g2_renewals_that_take_a_fifth_longer_than_their_interval_cost_no_lease() {
     let (mut entries, leases) = many_leases(&LockOptions::new());
     let (mut queue, mut busy_until) = (VecDeque::<(u64, BatchReply)>::new(), 0);
     for now in (4_000..120_000).step_by(10) {
