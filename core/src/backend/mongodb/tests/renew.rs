@@ -133,8 +133,30 @@ async fn g2_a_batch_with_broken_leases_needs_one_round_of_writes() {
     }
     let before = count_writes(&fixture).await;
     let replies = renew(&fixture, leases.clone()).await;
-    assert_eq!(count_writes(&fixture).await - before, 20);
+    assert_eq!(count_writes(&fixture).await - before, 1);
     assert_only_lost(&fixture, &leases, &replies, &lost).await;
+}
+
+#[tokio::test]
+#[ignore = "needs a server: make test-core"]
+async fn g2_one_statement_gives_each_name_its_own_ttl_and_spares_other_holders() {
+    let fixture = Fixture::standalone().await;
+    let mut leases = Vec::new();
+    for (factor, name) in (20..).zip(["n", "$h", "$$NOW", "a.b"]) {
+        let lease = acquire(&fixture, waiter_with_limit(name, 10 * TTL, "", NO_LIMIT)).await;
+        leases.push(Renewal { ttl: factor * TTL, ..lease });
+    }
+    let other = acquire(&fixture, waiter_with_limit("n", 10 * TTL, "", NO_LIMIT)).await.waiter;
+    let (before, writes) = (fixture.document().await, count_writes(&fixture).await);
+    assert_eq!(renew(&fixture, leases.clone()).await, [RENEWED; 4]);
+    assert_eq!(count_writes(&fixture).await - writes, 1);
+    assert_eq!(lease(&fixture.document().await, &other), lease(&before, &other));
+    for it in &leases {
+        let found = fixture.raw.find_one(doc! { "_id": it.waiter.name.as_str() }).await.unwrap();
+        let after = found.unwrap();
+        let left = time(lease(&after, &it.waiter), "u") - time(&after, "z");
+        assert_eq!(left, it.ttl.as_millis() as i64);
+    }
 }
 
 #[tokio::test]
@@ -154,7 +176,7 @@ async fn g2_releases_during_a_renewal_do_not_restart_it() {
             _ => {}
         }
     };
-    assert_eq!(count_writes(&fixture).await - before, 40 + released as u64);
+    assert_eq!(count_writes(&fixture).await - before, 1 + released as u64);
     let replies: Vec<_> = replies.unwrap().into_iter().map(Result::unwrap).collect();
     assert_eq!(replies[0], RenewReply::Lost);
     assert_only_lost(&fixture, &leases[released..], &replies[released..], &[]).await;
