@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use futures_util::future::{join, select_all};
-use tokio::sync::watch;
+use futures_util::future::{OptionFuture, join, select_all};
+use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::address::Root;
@@ -408,7 +408,7 @@ impl NodeTask<'_> {
                     for child in children {
                         if !watches.iter().any(|(watched, _)| *watched == child) {
                             let path = format!("{}/{child}", self.directory);
-                            watches.push((child, Box::pin(self.wait_until_deleted(path))));
+                            watches.push((child, Box::pin(self.wait_until_deleted(path, None))));
                         }
                     }
                     let gone = select_all(watches.iter_mut().map(|(_, gone)| gone.as_mut()));
@@ -443,15 +443,19 @@ impl NodeTask<'_> {
             Ok((false, _)) => return Ok(false),
             Err(_) => {}
         }
-        self.wait_until_deleted(giver).await.map(|()| false)
+        self.wait_until_deleted(giver, None).await.map(|()| false)
     }
 
     /// Checks a long lease as soon as its node may be gone. After a failure, a heartbeat finds a loss.
     async fn watch_own_node(&self, path: &str) -> Infallible {
         tokio::time::sleep(WATCH_DELAY).await;
-        let deleted = async { self.wait_until_deleted(path.to_owned()).await.ok() };
+        let limit = &*self.session().optional_requests;
+        let deleted = async { self.wait_until_deleted(path.to_owned(), Some(limit)).await.ok() };
         // This read follows the watch, which may be on a successor's node with the same path.
-        let replaced = async { self.node.check_identity(self.session()).await.err() };
+        let replaced = async {
+            let _permit = limit.acquire().await;
+            self.node.check_identity(self.session()).await.err()
+        };
         tokio::select! {
             biased;
             Some(()) = deleted => {}
@@ -464,10 +468,17 @@ impl NodeTask<'_> {
 
     /// Waits until the node at `path` is deleted. Sets a new watch after each reconnect, because a
     /// watch ends with its connection.
-    async fn wait_until_deleted(&self, path: String) -> Result<(), RequestError> {
+    async fn wait_until_deleted(
+        &self,
+        path: String,
+        limit: Option<&Semaphore>,
+    ) -> Result<(), RequestError> {
         loop {
             self.wait_until_connected().await;
-            let watch = match self.session().watch(&path).await {
+            let permit = OptionFuture::from(limit.map(Semaphore::acquire)).await;
+            let reply = self.session().watch(&path).await;
+            drop(permit);
+            let watch = match reply {
                 Ok((true, watch)) => watch,
                 Ok((false, _)) => return Ok(()),
                 Err(RequestError::ReplyLost | RequestError::Busy(_)) => {

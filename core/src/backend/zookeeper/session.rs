@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::try_join_all;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use zookeeper_client as zk;
 
 use super::address::Address;
@@ -33,6 +33,8 @@ use crate::runtime::random::random_bytes;
 use crate::runtime::resolver::Resolver;
 use crate::token::Token;
 
+/// The most requests in flight with which a session watches its held nodes.
+pub(super) const MAX_OPTIONAL_REQUESTS: usize = 128;
 /// The id of the process that started `zookeeper-client`'s reactor thread, or 0 before it starts.
 /// If the current process has a different id, it is a forked child and lacks that thread.
 static REACTOR_PID: AtomicU32 = AtomicU32::new(0);
@@ -76,6 +78,8 @@ pub(super) struct Session {
     state: watch::Receiver<ConnectionState>,
     requested_at: Instant,
     acls: zk::Acls<'static>,
+    /// Limits the requests that only serve the notice of a loss, because a heartbeat waits behind them.
+    pub(super) optional_requests: Arc<Semaphore>,
 }
 
 /// The fields of a node's `Stat` that fencelock uses.
@@ -208,7 +212,8 @@ impl SessionConfig {
         connector.options = connector.options.with_connection_timeout(connection_timeout);
         let connection = Arc::new(Mutex::new(Arc::new(connection)));
         let state = keep_connected(connector, &connection);
-        let session = Session { connection, state, requested_at, acls };
+        let optional_requests = Arc::new(Semaphore::new(MAX_OPTIONAL_REQUESTS));
+        let session = Session { connection, state, requested_at, acls, optional_requests };
         if self.address.chroot.is_empty() && self.uses_sasl.get().is_some() {
             return Ok(session);
         }

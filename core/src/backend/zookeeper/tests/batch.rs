@@ -3,6 +3,7 @@
 use fencelock_testkit::zookeeper::{Action, Frame, Op};
 use futures_util::future::join_all;
 
+use super::super::session::MAX_OPTIONAL_REQUESTS;
 use super::*;
 use crate::protocol::messages::ReleaseReply::{Lost, Released};
 
@@ -55,6 +56,23 @@ async fn g4_many_locks_are_listed_and_released_in_few_requests() {
     assert_eq!(fixture.take_plain_requests(), []);
     assert_eq!(fixture.count_locks().await, 0);
     wait_until("no tracked nodes", || async { fixture.zookeeper.inner.nodes().is_empty() }).await;
+}
+
+/// After a reconnect, all holders set their watches again, just when a heartbeat is urgent.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
+async fn g2_only_a_few_watches_of_held_nodes_are_ahead_of_a_heartbeat() {
+    let fixture = Fixture::new().await;
+    let leases = fixture.hold_many("p", 3 * MAX_OPTIONAL_REQUESTS).await;
+    fixture.wait_for_watches(leases.len()).await;
+    fixture.proxy.once(Frame::Reply(Op::Exists), Action::Hold);
+    fixture.proxy.close_connections();
+    fixture.proxy.wait_until_holding().await;
+    tokio::time::sleep(ms(200)).await;
+    let sent = fixture.proxy.take_requests().into_iter().filter(|op| *op == Op::Exists).count();
+    assert!(sent <= MAX_OPTIONAL_REQUESTS, "{sent} watches are in flight");
+    fixture.proxy.resume();
+    fixture.wait_for_watches(leases.len() - MAX_OPTIONAL_REQUESTS).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
