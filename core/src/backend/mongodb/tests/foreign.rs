@@ -42,8 +42,12 @@ async fn g1_a_foreign_document_is_a_conflict_for_every_request_and_stays_unchang
         let error = fixture.mongo.force_release(&waiter.name).await.unwrap_err();
         assert_eq!(error.kind().code(), "CONFLICT", "{foreign}: {error}");
         let renewal = crate::protocol::messages::Renewal::new(waiter.clone(), token);
-        let renewed = fixture.mongo.renew(vec![renewal]).await.unwrap().pop().unwrap();
-        assert_eq!(renewed.unwrap(), crate::protocol::messages::RenewReply::Lost);
+        // A batch has another statement than a single lease.
+        for count in [1, 2] {
+            let leases = vec![renewal.clone(); count];
+            let renewed = fixture.mongo.renew(leases).await.unwrap().pop().unwrap();
+            assert_eq!(renewed.unwrap(), crate::protocol::messages::RenewReply::Lost);
+        }
         assert_eq!(fixture.document().await, foreign);
         let info = fixture.mongo.inspect(&waiter.name).await.unwrap();
         assert_eq!(info.state, crate::LockState::Foreign);
