@@ -8,7 +8,8 @@
 
 The first three fail if a count grows faster than the leases, if the server pushes messages that no
 replaced lease explains, or if a count doesn't return to zero after the release. The last one fails
-above a ratio of 1.2. The variable SCALE multiplies the sizes of all but `purge`.
+above a ratio of 1.2 for the client and Redis together. The variable SCALE multiplies the sizes of
+all but `purge`.
 
 MongoDB needs a quiet machine for the larger sizes, or it renews too slowly and leases are lost.
 """
