@@ -142,11 +142,17 @@ impl Losses {
 
     /// Returns the reason for which a rival may hold `name` alongside `call`.
     pub(crate) fn excuse(&self, call: &Call, name: &str) -> Option<Excuse> {
+        // After an eviction, the data only protects the lease by a deadline or a foreign value.
+        let may_be_evicted = |before: Time| {
+            let mut evictions = self.losses.iter().filter(|it| matches!(it.cause, Cause::Eviction));
+            evictions.any(|it| it.may_concern(call) && it.end <= before)
+        };
         let excuse = |loss: &Loss| match &loss.cause {
             Cause::Excused(excuse) => loss.name.is_none_or(|it| it == name).then_some(*excuse),
             Cause::NewRun(data) => {
-                stored_expiry(data, name, &call.tag)?;
-                self.obstacle_in_grace_period(call.process, loss.start)
+                let was_protected =
+                    stored_expiry(data, name, &call.tag).is_some() || may_be_evicted(loss.start);
+                self.obstacle_in_grace_period(call.process, loss.start).filter(|_| was_protected)
             }
             Cause::Eviction => None,
         };

@@ -2,7 +2,7 @@
 
 use std::thread;
 
-use fencelock_sim::{Mode, Report, Topology, simulate};
+use fencelock_sim::{Excuse, Mode, Report, Topology, simulate};
 
 /// The first twenty seeds, and the first failing seed of each planted bug. `make planted-bugs`
 /// reads this list, and names each seed that is missing.
@@ -42,6 +42,12 @@ fn a_cooldown_that_begins_in_a_grace_period_outlasts_it() {
 #[test]
 fn a_cut_connection_that_tracks_keys_delays_no_reconnect() {
     assert!(run(70_310_500_000_216).grants > 0);
+}
+
+/// In this history, a restart loses the deadline of an evicted lease, whose holder is cut off.
+#[test]
+fn a_holder_that_is_cut_off_in_a_restart_has_that_excuse_after_an_eviction_too() {
+    assert!(run(88_010_700_000_124).excuses.contains_key(&Excuse::CutOffHolder));
 }
 
 #[test]
