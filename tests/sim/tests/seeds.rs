@@ -50,6 +50,12 @@ fn a_holder_that_is_cut_off_in_a_restart_has_that_excuse_after_an_eviction_too()
     assert!(run(88_010_700_000_124).excuses.contains_key(&Excuse::CutOffHolder));
 }
 
+/// In this history, a sentinel lists a returning replica just after the primary has lacked it.
+#[test]
+fn a_client_that_misses_a_sentinel_may_pause_again_when_a_replica_returns() {
+    assert!(run(41_764_700_000_042).grants > 0);
+}
+
 #[test]
 fn sentinel_keeps_its_promises() {
     run_seeds(QUICK_SEEDS, Topology::Sentinel);

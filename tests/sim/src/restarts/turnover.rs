@@ -16,7 +16,8 @@ const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(300);
 const EXIT_LIMIT: Duration = Duration::from_secs(8);
 
 /// The replica restarts without a failover. That pauses no grant if the clients hear all sentinels,
-/// and otherwise each client once.
+/// and otherwise each client once. If a sentinel sees the replica return before the primary does, that
+/// is a new lack, which can pause such a client again.
 pub(super) async fn replica_restart(world: &Rc<World>, programs: [&Program; 2]) {
     // A doubt only ends with the reply of the slowest sentinel.
     let is_heard = world.plan.sentinels.is_heard_in_full();
@@ -25,15 +26,18 @@ pub(super) async fn replica_restart(world: &Rc<World>, programs: [&Program; 2]) 
     let work = programs.into_iter().zip(NAMES).map(|(program, name)| {
         program.run(async move |client| {
             let (mut pauses, rest) = (Vec::new(), pick(&[TRY_INTERVAL * 5, SECOND * 8]));
+            let longest = if is_heard { prompt } else { DOUBT + MAX_BACKOFF + prompt };
             while now() < start + downtime + DOUBT {
                 let began = now();
                 let lease = acquire(&client, &[name], LockOptions::new()).await;
-                pauses.extend(Some(now() - began).filter(|took| *took > prompt));
+                let meets_return = began.abs_diff(start + downtime) <= prompt;
+                let limit = if meets_return { longest } else { prompt };
+                pauses.extend(Some(now() - began).filter(|took| *took > limit));
                 lease.release().await.unwrap_or_else(|error| panic!("false loss: {error}"));
                 sleep(up_to(rest)).await;
             }
             let is_allowed = match *pauses {
-                [pause] => !is_heard && pause <= DOUBT + MAX_BACKOFF + prompt,
+                [pause] => pause <= longest,
                 _ => pauses.is_empty(),
             };
             assert!(is_allowed, "pause: a replica's restart has stopped grants for {pauses:?}");
