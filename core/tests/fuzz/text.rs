@@ -61,7 +61,7 @@ async fn g1_blanks_around_a_url_move_no_lock_on_redis_mongodb_or_zookeeper() {
     let blanks = [' ', '\t', '\r', '\n', '\u{85}', '\u{a0}', '\u{200b}', '\u{3000}', '\u{feff}'];
     let fixtures = [
         (Fixture::memory(), "?fl.lazy=false"),
-        (Fixture::file(), "/a%20 ?fl.lazy=true"),
+        (Fixture::file(), "a%20 ?fl.lazy=true"),
         (Fixture::redis(), "2 ?db=3 ?fl.prefix= ?fl.prefix=a: 1?fl.prefix=%20a%0A ?fl.replicas=0"),
         (Fixture::quorum(), "2 ?fl.prefix=a: ?fl.longest_ttl_ms=30000"),
         (Fixture::mongodb(), "%20 &appName=a &fl.lazy=true"),
