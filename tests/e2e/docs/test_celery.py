@@ -253,7 +253,10 @@ def test_a_plain_sale_sells_once_although_a_loss_repeats_its_job(service: Servic
     service.rival.force_release(PLAIN_SELL.lock)
     service.proceed()
     wait_until(lambda: service.events("SUCCESS", "FAILURE"))
-    assert service.events("RETRY", *STEPS) == ["begin", "end", "RETRY", "SUCCESS"]
+    # Celery sends the retry before it reports that state, so another worker can finish first.
+    service.wait_for("RETRY")
+    events = service.events("RETRY", *STEPS)
+    assert (events[:2], sorted(events[2:])) == (["begin", "end"], ["RETRY", "SUCCESS"])
 
 
 def test_a_sale_is_retried_if_its_lock_was_lost_before_its_transaction(service: Service) -> None:
