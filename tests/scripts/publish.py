@@ -11,7 +11,7 @@ from pathlib import Path
 
 PAGE = Path(__file__).resolve().parents[2] / "core" / "docs" / "results.md"
 MACHINE = (
-    f"All tables come from one {platform.system()} machine with {os.cpu_count()} cores, where "
+    f"Each table comes from a {platform.system()} machine with {os.cpu_count()} cores, where "
     "`make chaos` and `make soak` inject the faults, and `make bench` measures the speeds."
 )
 
