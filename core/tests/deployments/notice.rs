@@ -109,6 +109,16 @@ fn count_reads(server: &RedisServer) -> (CommandProxy, Arc<AtomicUsize>) {
     (proxy, reads)
 }
 
+fn tracked_keys(server: &RedisServer) -> usize {
+    let info = server.query::<String>(&["INFO", "stats"]);
+    let count = info.lines().find_map(|line| line.strip_prefix("tracking_total_keys:"));
+    count.unwrap().parse().unwrap()
+}
+
+fn is_redis_6(server: &RedisServer) -> bool {
+    server.query::<String>(&["INFO", "server"]).contains("redis_version:6.")
+}
+
 fn tracking_connections(clients: &str) -> usize {
     let flags = clients.split(' ').filter_map(|field| field.strip_prefix("flags="));
     flags.filter(|flags| flags.contains('t')).count()
@@ -218,22 +228,17 @@ async fn many_long_leases_share_one_connection_and_their_renewals_cost_no_read()
         }
         sleep(LONG).await;
         // Redis 6 also reports the changes of a connection's own scripts.
-        let is_redis_6 = server.query::<String>(&["INFO", "server"]).contains("redis_version:6.");
         let reads = reads.load(Ordering::Relaxed);
-        assert!(reads == 200 || is_redis_6 && reads <= 800, "{reads} reads");
+        assert!(reads == 200 || is_redis_6(&server) && reads <= 800, "{reads} reads");
         assert_eq!(tracking_connections(&server.query::<String>(&["CLIENT", "LIST"])), 1);
 
         // A short lease leaves no key in the server's table.
-        let tracked_keys = || {
-            let info = server.query::<String>(&["INFO", "stats"]);
-            info.lines().find(|line| line.starts_with("tracking_total_keys")).unwrap().to_owned()
-        };
-        let before = tracked_keys();
+        let before = tracked_keys(&server);
         for number in 0..20 {
             let lock = lock(&client, &format!("short-{number}"), TTL);
             lock.acquire().await.unwrap().release().await.unwrap();
         }
-        assert_eq!(tracked_keys(), before);
+        assert_eq!(tracked_keys(&server), before);
 
         server.query::<()>(&["DEL", "fencelock:199"]);
         expect_soon("the notice", leases.pop().unwrap().lost()).await;
@@ -245,6 +250,20 @@ async fn many_long_leases_share_one_connection_and_their_renewals_cost_no_read()
             tracking_connections(&server.query::<String>(&["CLIENT", "LIST"])) == 0
         })
         .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_release_of_a_renewed_lease_leaves_no_tracked_key() {
+    for options in [LockOptions::new(), LockOptions::new().shared(), LockOptions::new().limit(3)] {
+        let server = RedisServer::start();
+        let client = Client::connect(&server.url()).await.unwrap();
+        let lease = hold(&client, "a", options.clone()).await;
+        wait_until("the first read", || async { tracked_keys(&server) > 0 }).await;
+        lease.renew().await.unwrap();
+        lease.release().await.unwrap();
+        // Redis 6 tracks each key that a script declares.
+        assert!(tracked_keys(&server) == 0 || is_redis_6(&server), "{options:?}");
     }
 }
 
@@ -281,9 +300,7 @@ async fn g2_a_lease_outlasts_the_silence_of_the_connection_that_tracks_it() {
     let client = Client::connect(&proxy.url()).await.unwrap();
     let lease = lock(&client, "a", ms(9_000)).acquire().await.unwrap();
     let mut stats = server.connection().await.unwrap();
-    let has_tracker =
-        || server.query::<String>(&["INFO", "stats"]).contains("tracking_total_keys:1");
-    wait_until("the first read", || async { has_tracker() }).await;
+    wait_until("the first read", || async { tracked_keys(&server) == 1 }).await;
     let before = calls(&mut stats, &["pexpire"]).await.unwrap();
     is_silent.store(true, Ordering::Relaxed);
     wait_until("another connection", || async { trackers.load(Ordering::Relaxed) > 1 }).await;

@@ -69,7 +69,7 @@ MUTANTS = [
            "math.max(lease_ttl, ahead)", "lease_ttl"),
     ("acquire_fast: the record expires before the clock reaches its token", LUA + "acquire_fast.lua",
            "math.max(keep, math.floor((highest_seen - token) / 1000))", "keep"),
-    ("renew: shortens the record", LUA + "renew.lua", "elseif record_left < RECORD_TTL - RECENT + left then", "else"),
+    ("renew: shortens the record", LUA + "renew.lua", "record_left < RECORD_TTL - RECENT + left", "true"),
     ("renew: a restored record expires before the clock reaches its token", LUA + "renew.lua",
            "math.max(left, ahead)", "left"),
     # Release.

@@ -3,7 +3,7 @@
 -- ARGV: 1 owner value, 2 ttl ms, 3 token
 -- Returns 1 if the lease now lasts for at least a full ttl, 0 if it has ended, or FORGOTTEN if the
 -- token record has no trace of it, as after a flush.
--- Redis calls: usually 5, and 9 if the lease shares the lock.
+-- Redis calls: usually 5, and 10 if the lease shares the lock.
 local left, flag = tonumber(ARGV[2]), 'H'
 local holder = redis.call('GET', KEYS[1])
 
@@ -51,6 +51,9 @@ if record_left == -2 then
   redis.call('SET', KEYS[2], text, 'PX', RECORD_TTL + math.max(left, ahead))
 elseif record_left < RECORD_TTL - RECENT + left then
   redis.call('PEXPIRE', KEYS[2], RECORD_TTL + left)
+elseif KEYS[3] then
+  -- A shared lease's release leaves the record as it is, so only this write ends its tracking.
+  redis.call('PEXPIRE', KEYS[2], record_left)
 end
 -- A write ends the tracking of a key, and this read begins it again; see tracked_connection.rs.
 redis.call('EXISTS', KEYS[1], KEYS[3] or KEYS[1])
