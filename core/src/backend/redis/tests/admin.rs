@@ -112,13 +112,13 @@ async fn list_shows_only_locks_with_holders_or_waiters() {
 async fn list_with_an_empty_prefix_shows_only_locks_of_this_library() {
     let mut fixture = Fixture::new().await;
     fixture.redis = connect_with_prefix(&fixture.server.url(), "").await;
-    expect_granted(fixture.enqueue(&waiter("ours", TTL)).await);
+    acquire_after_grace(&fixture.redis).await;
     fixture.set("session:1", "not a lock");
     fixture.set("foreign", "theirs");
     fixture.enqueue(&waiter("foreign", TTL)).await;
     let mut names = fixture.names().await;
     names.sort();
-    assert_eq!(names, ["foreign", "ours"]);
+    assert_eq!(names, ["foreign", "n"]);
 }
 
 #[tokio::test]
