@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 
-use crate::config::settings::Settings;
+use crate::config::settings::{BackendKind, Settings};
 use crate::error::{Error, Result};
 use crate::runtime::clock::Instant;
 
@@ -21,6 +21,8 @@ pub(super) struct Attempts<F> {
     overdue: Vec<(Instant, F)>,
     max_overdue: usize,
     retry_interval: Duration,
+    /// True until the first timeout on Redis, where a dropped attempt reveals a silent connection.
+    must_drop_one: bool,
 }
 
 impl<T, F: Future<Output = Result<T>> + Unpin> Attempts<F> {
@@ -30,6 +32,7 @@ impl<T, F: Future<Output = Result<T>> + Unpin> Attempts<F> {
             overdue: Vec::new(),
             max_overdue: settings.backend_kind.attempts_in_flight() as usize - 1,
             retry_interval: settings.retry_interval(),
+            must_drop_one: settings.backend_kind == BackendKind::Redis,
         }
     }
 
@@ -44,6 +47,15 @@ impl<T, F: Future<Output = Result<T>> + Unpin> Attempts<F> {
         let newest = self.newest.take();
         self.overdue.extend(newest.filter(|(sent, _)| sent.until(now) >= self.retry_interval));
         self.overdue.drain(..self.overdue.len().saturating_sub(self.max_overdue));
+    }
+
+    /// Like [`time_out`](Self::time_out), but keeps even a short attempt if no other is overdue.
+    /// Near a lease's deadline, each attempt can be shorter than a slow server's reply.
+    pub(super) fn time_out_and_keep_one(&mut self, now: Instant) {
+        if !std::mem::take(&mut self.must_drop_one) && self.overdue.is_empty() {
+            self.overdue.extend(self.newest.take());
+        }
+        self.time_out(now);
     }
 
     /// Returns the newest attempt, and drops the others.

@@ -257,6 +257,22 @@ async fn a_lease_on_mongodb_survives_silence_for_half_its_ttl() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g8_the_release_of_a_short_lease_accepts_a_reply_that_outlasts_each_attempt() {
+    let (_server, redis_proxy, redis_url) = redis_behind_proxy();
+    let (_set, mongodb_proxy, mongodb_url) = mongodb_behind_proxy();
+    let (ttl, reply_time) = (ms(3_000), ms(1_400));
+    for (proxy, url) in [(redis_proxy, redis_url), (mongodb_proxy, mongodb_url)] {
+        let lock = lock(&Client::connect(&url).await.unwrap(), "a", ttl);
+        lock.acquire().await.unwrap().release().await.unwrap();
+        let lease = lock.acquire().await.unwrap();
+        proxy.inject(Direction::Replies, Fault::Delay(reply_time));
+        // Only the attempts after the lease's deadline are longer than a reply.
+        let released = timeout(ttl + reply_time - ms(100), lease.release()).await;
+        released.unwrap_or_else(|_| panic!("{url}: no late reply counts")).unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn g8_a_reply_of_mongodb_that_is_cut_off_counts_as_lost() {
     let (_set, proxy, url) = mongodb_behind_proxy();
     let client = Client::connect(&url).await.unwrap();

@@ -5,7 +5,7 @@ use tokio::sync::oneshot::{self, Sender};
 use super::*;
 use crate::backend::ReplyFuture;
 use crate::backend::testing::ms;
-use crate::config::settings::BackendKind::{self, MongoDb, Quorum, Redis};
+use crate::config::settings::BackendKind::{MongoDb, Quorum, Redis};
 use crate::error::ErrorKind::{self, InvalidArgument, Unavailable};
 use crate::options::ClientOptions;
 
@@ -96,6 +96,21 @@ fn an_attempt_that_times_out_before_the_retry_interval_is_dropped() {
         request.time_out(at(now));
         assert_eq!(attempt.is_closed(), is_dropped);
         assert!(request.take_newest().is_none());
+    }
+}
+
+#[test]
+fn one_short_attempt_can_stay_in_flight_but_not_the_first_on_redis() {
+    for (backend, expected) in [(Quorum, None), (Redis, Some(1)), (MongoDb, Some(0))] {
+        let (mut request, []) = send_at(backend, []);
+        let attempts = [0, 500, 1_000].map(|sent| {
+            let (sender, reply) = oneshot::channel();
+            request.push(at(sent), Box::pin(reply.map(Result::unwrap)));
+            request.time_out_and_keep_one(at(sent + 500));
+            sender
+        });
+        let in_flight = Vec::from_iter((0..3).filter(|&index| !attempts[index].is_closed()));
+        assert_eq!(in_flight, Vec::from_iter(expected), "{backend}");
     }
 }
 
