@@ -279,7 +279,16 @@ pub(crate) async fn restart(world: &Rc<World>, server: usize, fault: Fault, down
         return;
     }
     servers::stop(world, server);
+    let mut known = world.plan.sentinels.known();
+    let is_known_sentinel = world.plan.topology == Topology::Sentinel && known.contains(&server);
+    // Without any sentinel, a holder can't find its primary again.
+    if is_known_sentinel && !known.any(|index| world.servers().nodes[index].is_running()) {
+        world.losses.borrow_mut().add_obstacle(Excuse::CutOffHolder, None, Time::MAX);
+    }
     sleep(downtime).await;
+    if is_known_sentinel {
+        world.losses.borrow_mut().end_open_obstacles();
+    }
     if fault != Fault::Restart {
         let snapshots = world.servers().nodes[server].snapshots.clone();
         let max_age = pick(&[3, 30]);

@@ -27,7 +27,7 @@ pub enum Excuse {
     WritablePrimary,
     /// The holder was paused during the grace period.
     PausedHolder,
-    /// The holder couldn't reach a server during the grace period.
+    /// The holder couldn't reach a server, or any sentinel, during the grace period.
     CutOffHolder,
     /// The user lacked `INFO` or another command during the grace period.
     DeniedCommand,
@@ -120,6 +120,11 @@ impl Losses {
     /// Records a fault that hinders one client or all from now until `end`.
     pub(crate) fn add_obstacle(&mut self, excuse: Excuse, client: Option<Process>, end: Time) {
         self.obstacles.push(Obstacle { excuse, client, start: now(), end });
+    }
+
+    /// Ends the obstacles whose `end` was `Time::MAX`.
+    pub(crate) fn end_open_obstacles(&mut self) {
+        self.obstacles.iter_mut().filter(|it| it.end == Time::MAX).for_each(|it| it.end = now());
     }
 
     /// Notes the start of a grace period, if the primary's `data` shows a new one.

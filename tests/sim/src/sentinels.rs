@@ -142,11 +142,19 @@ impl Layout {
 
     /// Returns true if each live sentinel promptly tells each client whether it leads a failover.
     pub(crate) fn is_heard_in_full(&self) -> bool {
-        let can_discover = self.permissions == Permissions::All
-            && matches!(self.announced, Announced::AsInUrl | Announced::Alias);
         self.permissions > Permissions::Address
             && !matches!(self.quirk, Some(Quirk::Slow(_)))
-            && (self.listing == Listing::All || can_discover)
+            && (self.listing == Listing::All || self.can_discover())
+    }
+
+    /// Returns the sentinels that a client can learn of.
+    pub(crate) fn known(&self) -> Range<usize> {
+        if self.can_discover() { SENTINELS } else { self.listed() }
+    }
+
+    fn can_discover(&self) -> bool {
+        self.permissions == Permissions::All
+            && matches!(self.announced, Announced::AsInUrl | Announced::Alias)
     }
 
     /// Returns the additional time that a server always needs for a reply.

@@ -56,6 +56,12 @@ fn a_client_that_misses_a_sentinel_may_pause_again_when_a_replica_returns() {
     assert!(run(41_764_700_000_042).grants > 0);
 }
 
+/// In this history, a rival reaches a sentinel that only runs for 0.2 s, and the holder doesn't.
+#[test]
+fn a_holder_without_any_sentinel_in_a_restart_counts_as_cut_off() {
+    assert!(run(94_266_800_000_166).excuses.contains_key(&Excuse::CutOffHolder));
+}
+
 #[test]
 fn sentinel_keeps_its_promises() {
     run_seeds(QUICK_SEEDS, Topology::Sentinel);
