@@ -230,7 +230,7 @@ static FILE *start_own_redis(char *url, int size) {
 }
 
 static void g4_a_restored_key_runs_out_once_is_held_was_false(const void *) {
-    /* Under valgrind, the first restore and renewal take about 3 s together. */
+    /* Under valgrind, the restored key is first renewed about 3 s after the grant. */
     enum { TTL_MS = 6000 };
     char url[256], reply[8];
     FILE *kit = start_own_redis(url, sizeof url);
