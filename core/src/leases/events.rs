@@ -1,7 +1,7 @@
 //! Passes a backend's events to the waiters and leases that they concern.
 
 use std::future::poll_fn;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 
 use futures_util::task::AtomicWaker;
@@ -15,15 +15,10 @@ use crate::protocol::lease::{Event, Report};
 use crate::protocol::owner::OwnerId;
 use crate::protocol::waiter::Notification;
 use crate::runtime::clock::Instant;
-use crate::token::Token;
 
 impl EventSink for Registry {
     fn on_lock_changed(&self, owner: OwnerId) {
         self.entries().inbox(owner).into_iter().for_each(Inbox::mark_lock_changed);
-    }
-
-    fn on_granted(&self, owner: OwnerId, token: Token) {
-        self.entries().inbox(owner).into_iter().for_each(|inbox| inbox.put(token.get()));
     }
 
     fn on_notifications_missed(&self) {
@@ -65,23 +60,17 @@ impl EventSink for Registry {
     }
 }
 
-/// Holds the backend's newest notification for one waiter, and wakes that waiter when one arrives.
+/// Holds the backend's pending notifications for one waiter, and wakes that waiter when one
+/// arrives.
 #[derive(Default)]
 pub(crate) struct Inbox {
-    /// The token of a pushed grant, [`Inbox::CHANGED`], or 0 if the inbox is empty.
-    newest: AtomicU64,
+    changed: AtomicBool,
     pub(super) waker: AtomicWaker,
 }
 
 impl Inbox {
-    const CHANGED: u64 = u64::MAX;
-
     fn mark_lock_changed(&self) {
-        self.put(Self::CHANGED);
-    }
-
-    fn put(&self, notification: u64) {
-        self.newest.store(notification, Ordering::Release);
+        self.changed.store(true, Ordering::Release);
         self.waker.wake();
     }
 
@@ -90,12 +79,8 @@ impl Inbox {
         let mut is_registered = false;
         poll_fn(|cx| {
             self.waker.register(cx.waker());
-            let newest = self.newest.swap(0, Ordering::AcqRel);
-            if newest == Self::CHANGED {
+            if self.changed.swap(false, Ordering::AcqRel) {
                 return Poll::Ready(Notification::Changed);
-            }
-            if let Some(token) = Token::new(newest) {
-                return Poll::Ready(Notification::Granted(token));
             }
             if std::mem::replace(&mut is_registered, true) {
                 return Poll::Ready(Notification::Woken);

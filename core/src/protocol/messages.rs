@@ -85,9 +85,6 @@ pub(crate) struct Queued {
     pub(crate) first: bool,
     /// True if the holder uses another library, so its release won't wake the waiter.
     pub(crate) foreign: bool,
-    /// If the waiter may enter on a pushed grant: a number below the tokens of all grants that follow
-    /// this reply, and not below those of earlier ones.
-    pub(crate) push_floor: Option<u64>,
 }
 
 /// The reply to a release.

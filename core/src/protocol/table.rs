@@ -153,12 +153,7 @@ impl LockRecord {
                 self.queue.len() - 1
             }
         };
-        AcquireReply::Queued(Queued {
-            remaining,
-            first: position == 0,
-            foreign: false,
-            push_floor: None,
-        })
+        AcquireReply::Queued(Queued { remaining, first: position == 0, foreign: false })
     }
 
     /// Releases a lease or withdraws a waiter. After a release, the lock can't be acquired until

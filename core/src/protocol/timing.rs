@@ -34,13 +34,6 @@ pub(crate) fn claim_window(ttl: Duration) -> Duration {
     ttl.min(Duration::from_secs(1))
 }
 
-/// Returns the age up to which a waiter's last request can be the start of a pushed grant.
-///
-/// The lease is shorter by that age. `lua/push.lua` has the same limit.
-pub(crate) fn max_push_age(ttl: Duration) -> Duration {
-    (ttl / 10).min(Duration::from_millis(250))
-}
-
 /// Returns the end of a timeout in which a waiter may give way to others: the second half, but at
 /// most a second.
 pub(crate) fn last_stretch(timeout: Duration) -> Duration {

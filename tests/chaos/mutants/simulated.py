@@ -23,8 +23,6 @@ MUTANTS = [
            "period / 100 + Duration::from_millis(2)", "Duration::from_millis(2).min(period)"),
     ("simulated: a claim doesn't take the full ttl", LUA + "acquire_claim.lua",
            "  redis.call('PEXPIRE', LOCK, math.max(ttl, redis.call('PTTL', LOCK)))\n", ""),
-    ("simulated: a waiter enters on a pushed reservation", LUA + "queue.lua",
-           "token = grant(owner, ttl, limit, highest_seen)", "token = grant(owner, ttl, limit, highest_seen, math.min(ttl, CLAIM_WINDOW))"),
     ("simulated: a dead waiter keeps its reservation for 6 s", LUA + "queue.lua",
            "has_missed_claim(owner) and MAX_WAITER_TTL or CLAIM_WINDOW", "MAX_WAITER_TTL"),
     ("simulated: a slow waiter never gets a longer claim window", LUA + "queue.lua",

@@ -12,8 +12,7 @@
 //!
 //! 1. A storm of faults:
 //!    - links: cuts, resets, late requests, late and lost replies, lost pushes, connects that hang
-//!    - hints at a loss, in two of five histories and in all phases: lost, repeated and invented ones,
-//!      and pushed grants that are repeated later
+//!    - hints at a loss, in two of five histories and in all phases: lost, repeated and invented ones
 //!    - clients: pauses, crashes, late starts, clocks that drift
 //!    - servers: freezes, failovers, restarts with all, old or no data, hosts that die in silence,
 //!      `FLUSHALL`, full memory, evictions, missing permissions, clocks that drift or jump

@@ -22,9 +22,6 @@ const LOST_REQUEST: Duration = Duration::from_secs(2);
 /// The time for which a lock may stay free after an outage: a lost request, a poll and a claim.
 const AFTER_OUTAGE: Duration = Duration::from_secs(5);
 
-/// The age up to which a waiter's last request can be the start of a pushed grant (G2).
-const MAX_PUSH_AGE: Duration = Duration::from_millis(250);
-
 /// A fault that fencelock must absorb in a calm phase, and its time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Mishap {
@@ -79,8 +76,7 @@ impl Phase<'_> {
         let Call { id, ttl, granted_for, .. } = *call;
         // A try's deadline counts from its start (G2), even if a split vote took several rounds.
         let rounds = (call.returned - call.began) * (call.kind == CallKind::Try).into();
-        let turn = turns::MAX_TIME * (!call.is_fair).into();
-        let inherited = (turn + self.push_age(call)).min(ttl / 10);
+        let inherited = turns::MAX_TIME.min(ttl / 10) * (!call.is_fair).into();
         assert!(
             granted_for + inherited + rounds + self.prompt >= due,
             "short lease: #{id} began with {granted_for:?} of {ttl:?}"
@@ -89,8 +85,7 @@ impl Phase<'_> {
 
     /// No lease ends before its time. A lease without the watchdog gets its whole ttl.
     fn check_duration(&self, call: &Call) {
-        let ttl = self.world.plan.ttl;
-        let ttl = (!call.has_watchdog).then(|| ttl - self.push_age(call).min(ttl / 10));
+        let ttl = (!call.has_watchdog).then_some(self.world.plan.ttl);
         let due = ttl.into_iter().chain(call.max_hold).min().map(|due| due.mul_f64(0.98));
         // A try is one request, and the deadline counts from before that request (G2).
         let start = if call.kind == CallKind::Try { call.began } else { call.returned };
@@ -100,17 +95,6 @@ impl Phase<'_> {
             "liveness: #{} lost its lease after {lasted:?}",
             call.id
         );
-    }
-
-    /// Returns the longest time by which a pushed grant may have shortened this call's lease.
-    fn push_age(&self, call: &Call) -> Duration {
-        let pushes = &self.world.servers().nodes[0].pushed_grants;
-        // The callers of a turn use the tokens that follow the pushed one.
-        let is_own = |(_, message): &(String, String)| {
-            let first: u64 = message.split(' ').nth(1).and_then(|it| it.parse().ok()).unwrap_or(0);
-            call.tokens.iter().any(|token| (first..first + turns::MAX_CALLERS).contains(token))
-        };
-        MAX_PUSH_AGE * pushes.iter().any(is_own).into()
     }
 
     /// After a release, the lock stays unavailable for the rest of `min_hold`.

@@ -58,10 +58,6 @@ pub(crate) struct Node {
     pub(crate) snapshots: Vec<Data>,
     /// The states that the node had before each loss of data since its last vote.
     pub(crate) lost_states: Vec<Data>,
-    /// The channel and the message of each pushed grant.
-    pub(crate) pushed_grants: Vec<(String, String)>,
-    /// True if the messages of pushed grants get lost.
-    pub(crate) loses_grants: bool,
     subscribers: Vec<(String, Pipe)>,
     tracking: Tracking,
 }
@@ -114,43 +110,6 @@ impl Node {
         self.tracking.report_changes(&self.redis.data, hints);
     }
 
-    /// Runs `SUBSCRIBE`. Returns the reply for the last channel, and sends the others.
-    fn subscribe(&mut self, channels: &[String], connection: &Pipe) -> Frame {
-        self.subscribers
-            .retain(|(channel, pipe)| pipe != connection || !channels.contains(channel));
-        self.subscribers.extend(channels.iter().map(|it| (it.clone(), connection.clone())));
-        let reply = |channel: &String| {
-            let [kind, channel] = ["subscribe".into(), channel.clone()].map(Frame::Text);
-            Frame::Array(vec![kind, channel, Frame::Integer(1)])
-        };
-        let (last, others) = channels.split_last().expect("a channel");
-        others.iter().for_each(|channel| connection.send(reply(channel).encode()));
-        reply(last)
-    }
-
-    /// Delivers the published messages. With unreliable hints, it also repeats a recent pushed grant.
-    fn deliver_messages(&mut self, hints: Hints) {
-        if hints == Hints::Unreliable && !self.pushed_grants.is_empty() && chance(0.1) {
-            let recent = self.pushed_grants.iter().rev().take(4).find(|_| chance(0.5));
-            recent.into_iter().for_each(|(channel, message)| self.deliver(channel, message));
-        }
-        for (channel, message) in std::mem::take(&mut self.redis.published) {
-            let is_grant = message.starts_with("grant ");
-            if !(is_grant && self.loses_grants) {
-                self.deliver(&channel, &message);
-            }
-            self.pushed_grants.extend(is_grant.then_some((channel, message)));
-        }
-    }
-
-    pub(crate) fn deliver(&self, channel: &str, message: &str) {
-        for (_, pipe) in self.subscribers.iter().filter(|(subscribed, _)| subscribed == channel) {
-            let frame = if self.tracking.is_enabled(pipe) { Frame::Push } else { Frame::Array };
-            let words = ["message", channel, message].map(|word| Frame::Text(word.into()));
-            pipe.send(frame(words.into()).encode());
-        }
-    }
-
     /// Returns true if a server of a quorum remembers that it has been in service.
     pub(crate) fn has_status(&self) -> bool {
         self.redis.data.get("fencelock:~fl1:m").is_some_and(|status| status.text.starts_with("in "))
@@ -174,8 +133,6 @@ impl Servers {
             loading_until: Time::ZERO,
             snapshots: Vec::new(),
             lost_states: Vec::new(),
-            pushed_grants: Vec::new(),
-            loses_grants: false,
             subscribers: Vec::new(),
             tracking: Tracking::default(),
         };
@@ -401,7 +358,9 @@ fn execute(
         "SENTINEL" => return sentinels::reply(&servers, &world.plan.sentinels, index, &request[1]),
         "ROLE" => return servers.reply_to_role(index),
         "SUBSCRIBE" if node.redis.denied_command != Some("SUBSCRIBE") => {
-            return node.subscribe(&request[1..], connection);
+            node.subscribers.retain(|(_, pipe)| !pipe.is_closed() && pipe != connection);
+            node.subscribers.push((request[1].clone(), connection.clone()));
+            return Frame::Array(vec![text("subscribe"), text(&request[1]), Frame::Integer(1)]);
         }
         command if command != "INFO" && now() < node.loading_until => {
             return Frame::Error("LOADING Redis is loading the dataset in memory".into());
@@ -409,8 +368,6 @@ fn execute(
         _ => {}
     }
     node.remove_expired_keys();
-    node.subscribers.retain(|(_, pipe)| !pipe.is_closed());
-    node.redis.subscribed = node.subscribers.iter().map(|(channel, _)| channel.clone()).collect();
     world.record(&node.redis, request);
     let write_count = node.redis.write_count;
     let before = node.tracking.is_enabled(connection).then(|| node.redis.data.clone());
@@ -434,7 +391,12 @@ fn execute(
     if matches!(&reply, Frame::Array(reply) if reply.first() == Some(&text("granted"))) {
         node.lost_states.clear();
     }
-    node.deliver_messages(world.plan.hints);
+    for (channel, message) in std::mem::take(&mut node.redis.published) {
+        for (_, pipe) in node.subscribers.iter().filter(|(subscribed, _)| *subscribed == channel) {
+            let frame = if node.tracking.is_enabled(pipe) { Frame::Push } else { Frame::Array };
+            pipe.send(frame(["message", &channel, &message].map(text).into()).encode());
+        }
+    }
     if node.redis.write_count > write_count {
         if chance(0.2) {
             node.snapshots.push(node.redis.data.clone());

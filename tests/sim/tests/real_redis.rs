@@ -16,10 +16,9 @@ const SLOWDOWN: i64 = 1_000_000;
 /// These short histories have each topology, limits, several names and a server out of memory.
 const SHORT_SEEDS: [u64; 5] = [2000, 2002, 2008, 2021, 2033];
 
-/// Goes in front of each script. It scales the ttls, and gives TIME, INFO and PUBSUB their
-/// simulated replies. The five last arguments are those replies and the factor.
+/// Goes in front of each script. It scales the ttls, and gives TIME and INFO their simulated
+/// replies. The four last arguments are those replies and the factor.
 const SHIM: &str = "
-local channels = table.remove(ARGV)
 local factor, info, micros, seconds =
   table.remove(ARGV), table.remove(ARGV), table.remove(ARGV), table.remove(ARGV)
 local function wrap(call)
@@ -35,7 +34,6 @@ local function wrap(call)
       return reply
     end
     return words[1] == 'TIME' and {seconds, micros} or words[1] == 'INFO' and info
-      or words[1] == 'PUBSUB' and {reply[1], string.find(channels, words[3], 1, true) and 1 or 0}
       or words[1] == 'PTTL' and reply > 0 and math.ceil(reply / factor) or reply
   end
 end
@@ -126,13 +124,7 @@ fn replay(
     };
     let script = |source: &str, words: &[String]| {
         let (seconds, micros) = (redis.now / 1_000_000, redis.now % 1_000_000);
-        let shim = [
-            seconds.to_string(),
-            micros.to_string(),
-            redis.info(),
-            SLOWDOWN.to_string(),
-            redis.subscribed.join(" "),
-        ];
+        let shim = [seconds.to_string(), micros.to_string(), redis.info(), SLOWDOWN.to_string()];
         Frame::texts([&["EVAL".into(), format!("{SHIM}{source}")], words, &shim].concat())
     };
     let denied = redis.denied_command.map_or("on".into(), |command| format!("-{command}"));

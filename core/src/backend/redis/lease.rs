@@ -50,7 +50,7 @@ impl RedisInner {
             (token, Validity::FullTtl)
         };
         let grants = tokens.zip(followers).map(grant).collect();
-        Ok((self.judge_acquire(verdict, reply.run, waiter, mode).inspect_err(count_pause)?, grants))
+        Ok((self.judge_acquire(verdict, reply.run, mode).inspect_err(count_pause)?, grants))
     }
 
     /// Counts the time from a request until its retry as paused, if the server has made or would make
@@ -89,7 +89,6 @@ impl RedisInner {
         &self,
         reply: AcquireScriptReply,
         run: Run,
-        waiter: &LockRequest,
         mode: AcquireMode,
     ) -> Result<AcquireReply> {
         match reply {
@@ -99,14 +98,9 @@ impl RedisInner {
                 }
                 Ok(reply)
             }
-            AcquireScriptReply::Queued(mut queued, last_token) => {
+            AcquireScriptReply::Queued(queued, last_token) => {
                 self.observe_token(last_token);
                 self.subscription.start(mode);
-                if self.may_enter_on_push(run) {
-                    // The run that has queued the waiter makes the grant, and no reply will name it.
-                    waiter.history.confirm(run);
-                    queued.push_floor = Some(last_token);
-                }
                 Ok(AcquireReply::Queued(queued))
             }
             AcquireScriptReply::AlreadyGranted(token) => {
@@ -121,13 +115,6 @@ impl RedisInner {
                 .mark_pause(run.grace_left(Instant::now()))),
             AcquireScriptReply::NewerLayout => Err(replies::newer_layout_error()),
         }
-    }
-
-    /// Returns false if the rules for replicas, restarts or evictions need a claim.
-    fn may_enter_on_push(&self, run: Run) -> bool {
-        self.subscription.accepts_grants()
-            && run.grace_left(Instant::now()).is_zero()
-            && !self.runs.may_need_deadlines()
     }
 
     pub(super) async fn transfer(

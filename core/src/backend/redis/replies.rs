@@ -53,7 +53,6 @@ pub(super) fn parse_acquire_reply(reply: &Value) -> Option<AcquireScriptReply> {
                 remaining: parse_pttl(remaining)?,
                 first: parse_flag(first)?,
                 foreign: parse_flag(foreign)?,
-                push_floor: None,
             };
             return Some(AcquireScriptReply::Queued(queued, parse_unsigned(last_token)?));
         }

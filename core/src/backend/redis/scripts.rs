@@ -45,7 +45,6 @@ pub(crate) static RELEASE: ForkSafeLazy<Script> = lock_script!(
     "lua/release_shared.lua",
     "lua/common.lua",
     "lua/queue.lua",
-    "lua/push.lua",
     "lua/release.lua"
 );
 pub(crate) static RELEASE_BATCH: ForkSafeLazy<Script> = script!("lua/release_batch.lua");

@@ -323,12 +323,7 @@ impl ZooKeeperInner {
                         }
                         continue;
                     }
-                    AcquireReply::Queued(Queued {
-                        remaining: None,
-                        first: false,
-                        foreign: false,
-                        push_floor: None,
-                    })
+                    AcquireReply::Queued(Queued { remaining: None, first: false, foreign: false })
                 }
                 (NodeState::Granted(token), Some(heartbeat)) => {
                     let deadline = tokio::select! {

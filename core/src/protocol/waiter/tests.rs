@@ -7,7 +7,6 @@ use crate::protocol::timing::Validity;
 mod edge_cases;
 mod jobs;
 mod pauses;
-mod pushed_grants;
 mod room;
 mod slow_server;
 
@@ -55,7 +54,7 @@ fn waiting() -> WaitMachine {
 }
 
 fn queued() -> Event {
-    let queued = Queued { remaining: Some(TTL), first: false, foreign: false, push_floor: None };
+    let queued = Queued { remaining: Some(TTL), first: false, foreign: false };
     Event::Reply(Ok(AcquireReply::Queued(queued)))
 }
 
@@ -149,8 +148,7 @@ fn g4_a_change_during_an_attempt_causes_another_poll() {
 #[test]
 fn g4_the_first_waiter_also_polls_when_the_holders_lease_expires() {
     for (left, next) in [(400, 402), (9_000, 2_001)] {
-        let queued =
-            Queued { remaining: Some(ms(left)), first: true, foreign: false, push_floor: None };
+        let queued = Queued { remaining: Some(ms(left)), first: true, foreign: false };
         let action = waiting().handle(Event::Reply(Ok(AcquireReply::Queued(queued))), at(1));
         assert_waits(action, None, next);
     }
@@ -159,8 +157,7 @@ fn g4_the_first_waiter_also_polls_when_the_holders_lease_expires() {
 #[test]
 fn g4_later_waiters_poll_within_a_second_after_the_holders_lease_expires() {
     for (left, next) in [(400, 451), (1_990, 2_001), (9_000, 2_001)] {
-        let queued =
-            Queued { remaining: Some(ms(left)), first: false, foreign: false, push_floor: None };
+        let queued = Queued { remaining: Some(ms(left)), first: false, foreign: false };
         let action = waiting().handle(Event::Reply(Ok(AcquireReply::Queued(queued))), at(1));
         assert_waits(action, None, next);
     }
@@ -168,7 +165,7 @@ fn g4_later_waiters_poll_within_a_second_after_the_holders_lease_expires() {
 
 #[test]
 fn g4_the_first_waiter_behind_a_foreign_holder_polls_less_and_less_often() {
-    let foreign = Queued { remaining: None, first: true, foreign: true, push_floor: None };
+    let foreign = Queued { remaining: None, first: true, foreign: true };
     let (mut wait, mut now) = (waiting(), 0);
     for delay in [10, 20, 40, 80, 160, 200, 200] {
         let action = wait.handle(Event::Reply(Ok(AcquireReply::Queued(foreign))), at(now));

@@ -167,8 +167,7 @@ async fn waiters_stop_polling_after_the_fix() {
         permit(&server, &["+@all"]);
         sleep(LIMIT).await;
         assert_eq!(unprotected(&client), NONE, "{rule}");
-        // The second channel says that the client accepts pushed grants.
-        assert_eq!(server.query::<Vec<String>>(&["PUBSUB", "CHANNELS"]).len(), 2, "{rule}");
+        assert_eq!(server.query::<Vec<String>>(&["PUBSUB", "CHANNELS"]).len(), 1, "{rule}");
         held.release().await.unwrap();
         expect_soon("the handover", waiter).await.unwrap().release().await.unwrap();
     };

@@ -34,8 +34,6 @@ pub struct Redis {
     pub now: i64,
     /// The messages that have been published and not yet delivered, with their channels.
     pub published: Vec<(String, String)>,
-    /// The channel of each subscription.
-    pub subscribed: Vec<String>,
     /// True if the server rejects commands that need memory.
     pub is_out_of_memory: bool,
     /// A command that the user may not run.
@@ -194,10 +192,6 @@ impl Redis {
             ["PUBLISH", channel, message] => {
                 self.published.push((channel.into(), message.into()));
                 count(0)
-            }
-            ["PUBSUB", "NUMSUB", channel] => {
-                let subscribers = self.subscribed.iter().filter(|it| *it == channel).count();
-                Frame::Array(vec![Frame::Text(channel.into()), count(subscribers)])
             }
             ["INFO", ..] => Frame::Text(self.info()),
             ["PING"] => Frame::Text("PONG".into()),

@@ -13,7 +13,6 @@
 --
 -- A's release reserves the lock for B, with a new token. The lock key now expires in 1 s, unless
 -- B's next poll claims the reservation, which sets the full ttl and changes the W to H.
--- If B had only just polled, the release would do that too; see push.lua.
 --
 --  lock    fl1:ab53…:f370…:30000:
 --  queue   fl1:f265…:34b8…:30000:3\t  1798541606834279
@@ -190,17 +189,12 @@ local function publish(client, message)
   return (tonumber(redis.pcall('PUBLISH', ARGV[2] .. client, message)) or 0) > 0
 end
 
--- Sends a waiter a message that ends with its owner value.
-local function notify(owner, message)
-  local client = owner and parse_owner(owner)
-  if client and not publish(client, message .. owner) and client == parse_owner(ARGV[1]) then
-    unreached = unreached .. ' ' .. owner_id(owner)
-  end
-end
-
 -- Tells a waiter to poll.
 local function wake(owner)
-  notify(owner, 'poll ')
+  local client = owner and parse_owner(owner)
+  if client and not publish(client, 'poll ' .. owner) and client == parse_owner(ARGV[1]) then
+    unreached = unreached .. ' ' .. owner_id(owner)
+  end
 end
 
 -- The token record

@@ -7,7 +7,6 @@
 --
 -- KEYS: those of the script, then the deadlines.  ARGV: those of the script
 local DEADLINES = table.remove(KEYS)
-keeps_deadlines = true
 local is_renewal, leases_key = not KEYS[4], KEYS[4] or KEYS[3]
 local caller_id = string.sub(ARGV[1], ID_START, ID_END)
 local clock = redis.call('TIME')

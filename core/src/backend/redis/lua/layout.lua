@@ -18,5 +18,3 @@ local DELETED = 'deleted, and locked until the deadline of its holder'
 local FORGOTTEN = 2
 -- A client adds this last argument while holders may still restore leases that the server forgot.
 local IN_GRACE_PERIOD = ARGV[#ARGV] == 'grace'
--- True if eviction.lua wraps the script.
-local keeps_deadlines = false

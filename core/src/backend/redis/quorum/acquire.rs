@@ -62,7 +62,7 @@ impl QuorumInner {
                 let remaining = Some(attempt.backoff(start.until(Instant::now())));
                 attempt.undo(false).await;
                 // The first waiter of a queue polls again after `remaining`.
-                let queued = Queued { remaining, first: true, foreign: false, push_floor: None };
+                let queued = Queued { remaining, first: true, foreign: false };
                 return Ok(AcquireReply::Queued(queued));
             }
             Err(error) if error.is_transient() => attempt.undo(false).await,

@@ -6,9 +6,8 @@ use super::*;
 use crate::protocol::messages::{NO_LIMIT, ReleaseReply};
 use crate::protocol::waiter::Notification;
 
-/// Queues a waiter that hasn't missed a claim yet. Its client stops listening, so no grant is pushed.
+/// Queues a waiter that hasn't missed a claim yet.
 async fn queue_new(redis: &Redis, limit: u32) -> Arc<LockRequest> {
-    redis.inner.subscription.close();
     let request = Arc::into_inner(limited("n", TTL, limit)).unwrap();
     let request = Arc::new(LockRequest { missed_claim: false, ..request });
     expect_queued(redis.acquire(&request, AcquireMode::Enqueue).await.unwrap());
@@ -118,6 +117,7 @@ async fn g8_an_expired_reservation_is_lost_and_the_lease_before_it_stays_release
 async fn g4_a_release_that_may_not_publish_wakes_the_waiter_of_its_own_client() {
     let mut fixture = Fixture::new().await;
     let (holder, token) = fixture.hold(TTL).await;
+    fixture.redis.inner.subscription.close();
     let () = fixture.command(&["ACL", "SETUSER", "default", "-publish"]);
     let inbox = fixture.registry.add_waiter(queue_new(&fixture.redis, 1).await.owner);
     let reply = fixture.redis.release(&holder, Some(token), false).await.unwrap();

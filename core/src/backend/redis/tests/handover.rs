@@ -45,8 +45,6 @@ async fn g4_a_handover_grants_the_claim_window_and_not_the_ttl_slow() {
         [(ms(3_600_000), false, ms(1_000)), (TTL, true, ms(6_000)), (ms(2_000), true, ms(2_000))]
     {
         let mut fixture = Fixture::new().await;
-        // Without a subscription, no grant is pushed.
-        fixture.redis.inner.subscription.close();
         let (holder, token) = fixture.hold(TTL).await;
         let waiting =
             Arc::new(LockRequest { missed_claim, ..Arc::into_inner(waiter("n", ttl)).unwrap() });

@@ -77,7 +77,7 @@ async fn g10_a_missing_permission_shows_when_the_client_connects() {
     // The handshake doesn't need these. `+evalsha` is first needed at the first lock, after the
     // server knows a script.
     let later = ["+scan", "+evalsha", "+role", "+wait", "+info", "+ping", "+client|tracking"];
-    let later = [&FOR_MESSAGES[..], &later, &["+pubsub|numsub"]].concat();
+    let later = [&FOR_MESSAGES[..], &later].concat();
     let asked_for =
         permissions().into_iter().filter(|permission| permission.starts_with(['+', '~', '&']));
     for missing in asked_for.filter(|permission| !later.contains(permission)) {

@@ -35,7 +35,6 @@ mod handshake;
 mod keys;
 mod late_requests;
 mod limits;
-mod pushed_grants;
 mod quorum;
 mod release;
 mod renew;

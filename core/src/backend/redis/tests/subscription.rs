@@ -99,13 +99,10 @@ async fn g4_malformed_messages_are_ignored() {
     assert_eq!(next_notification(&inbox).await, Notification::Changed);
     let channel = fixture.redis.inner.prefix.channel(fixture.redis.inner.client);
     let member = owner_value(&waiting, &fixture.redis);
-    for message in ["", "x", " 1", &member, &format!("{member} x"), &format!("grant {member}")] {
+    for message in ["", "x", " 1", &member, &format!("{member} x"), &format!("lost {member}")] {
         let () = fixture.command(&["PUBLISH", &channel, message]);
     }
     assert!(timeout(ms(50), next_notification(&inbox)).await.is_err());
-    // A loss makes a waiter poll, in case it was about to enter on a pushed grant.
-    let () = fixture.command(&["PUBLISH", &channel, &format!("lost {member}")]);
-    assert_eq!(next_notification(&inbox).await, Notification::Changed);
     fixture.redis.release(&holder, Some(token), false).await.unwrap();
     assert_eq!(next_notification(&inbox).await, Notification::Changed);
 }

@@ -57,7 +57,7 @@ fn g4_the_next_poll_depends_on_the_holders_expiry_and_the_jitter() {
         (PollSchedule::SLOW, false, 2_000, 10_500),
     ] {
         let mut wait = started(WaitConfig { schedule, ..config(None) }, AcquireMode::Enqueue, 0.5);
-        let queued = Queued { remaining: Some(ms(left)), first, foreign: false, push_floor: None };
+        let queued = Queued { remaining: Some(ms(left)), first, foreign: false };
         assert_waits(
             wait.handle(Event::Reply(Ok(AcquireReply::Queued(queued))), at(0)),
             None,
