@@ -1,31 +1,27 @@
-//! Notices a new [run](crate::protocol::runs) although no connection breaks, as when a host dies or
-//! a proxy stays connected.
+//! Notices a new [run](crate::protocol::runs) although no connection breaks, as when a host dies,
+//! a primary becomes a replica, or a proxy stays connected.
 //!
 //! A client probes each server that has a long lease or a cooldown of that client. Probes never
 //! delay a request, and a missing reply only leads to another connection, never to a loss.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use redis::{ConnectionAddr, cmd};
+use redis::{Value, cmd};
 
 use super::error::RequestError;
-use super::runs::{Answer, Runs};
 use super::transport::connection::Connection;
 use super::transport::manager::ConnectionManager;
-use super::{RedisInner, Route};
+use super::{RedisInner, Route, scripts};
 use crate::backend::Watch;
 use crate::name::Name;
 use crate::runtime::clock::{Instant, sleep, with_timeout};
 use crate::runtime::task::{OwnedTask, spawn};
 
 const INTERVAL: Duration = Duration::from_millis(250);
-/// The delay of the first probe, in which the server can accept `CLIENT TRACKING`.
-const FIRST_DELAY: Duration = Duration::from_millis(100);
 /// The silence after which the client also asks on a new connection. A slow server gets twice the
 /// time that its last reply took.
 const MIN_PATIENCE: Duration = Duration::from_millis(500);
@@ -33,8 +29,6 @@ const MIN_PATIENCE: Duration = Duration::from_millis(500);
 #[derive(Default)]
 pub(super) struct Probes {
     state: Arc<Mutex<State>>,
-    /// True once a server has accepted `CLIENT TRACKING`, which most proxies reject.
-    pub(super) is_tracked: Arc<AtomicBool>,
 }
 
 #[derive(Default)]
@@ -71,7 +65,6 @@ impl Probes {
 /// Keeps one task for each server that needs probes, until none does.
 async fn assign_servers(backend: Weak<RedisInner>) {
     let mut tasks: Vec<(ConnectionManager, u16, OwnedTask)> = Vec::new();
-    sleep(FIRST_DELAY).await;
     while let Some(redis) = backend.upgrade()
         && let Some(slots) = redis.slots_to_probe()
     {
@@ -171,31 +164,21 @@ impl Server {
             self.redis.runs.watch(connection, key.as_bytes());
             return self.find_run(connection).await;
         };
-        let Some(known) = primary.answer.as_ref().filter(|it| !self.is_direct(connection, it))
-        else {
-            connection.send_probe(&cmd("PING")).await?;
+        let Some(known) = &primary.answer else {
+            return Ok(connection.send_probe(&cmd("PING")).await.map(drop)?);
+        };
+        let mut probe = scripts::RUN.call(1);
+        probe.arg(known.spare_key.as_ref().unwrap_or(&key)).arg("probe").arg(primary.view(false));
+        if connection.send_probe(&probe).await? == Value::Int(1) {
             return Ok(());
-        };
-        let key = known.spare_key.as_ref().unwrap_or(&key);
-        let reply = connection.send_probe(&Runs::plain_question(key.as_bytes())).await?;
-        if Answer::parse(&reply).is_none_or(|answer| answer.name != known.name) {
-            self.find_run(connection).await?;
-            if connection.primary().is_some_and(|new| new.run != primary.run) {
-                self.manager.reconnect_other();
-            }
         }
-        Ok(())
-    }
-
-    /// Returns true if no proxy shows, so that a restart must end or silence the connection.
-    fn is_direct(&self, connection: &Connection, answer: &Answer) -> bool {
-        let is_forwarded = match connection.address() {
-            ConnectionAddr::Tcp(_, port) | ConnectionAddr::TcpTls { port, .. } => {
-                *port != answer.port
-            }
-            _ => false,
-        };
-        !is_forwarded && self.redis.probes.is_tracked.load(Ordering::Relaxed)
+        // A replica's reply to this question ends the connection.
+        let found = self.find_run(connection).await;
+        if found.as_ref().is_err_and(|error| error.redirection().is_some()) {
+            // The holders' requests follow the redirection.
+            self.redis.runs.events.on_incident();
+        }
+        found
     }
 
     /// Opens new connections while the `old` one is silent or missing. Returns once one has replied

@@ -28,6 +28,8 @@ use crate::runtime::host;
 const SEARCH_TIME: Duration = Duration::from_secs(60);
 const SEARCH_INTERVAL: Duration = Duration::from_millis(500);
 const MAX_SEEN_STARTS: usize = 16;
+/// The most ids of one run. With more shards behind a proxy, some calls need another question.
+const MAX_IDS: usize = 128;
 
 /// The newest values of run keys that this process has seen. A test suite may flush its server and
 /// connect again for each test, and would otherwise wait for a grace period each time.
@@ -45,6 +47,8 @@ pub(super) struct Primary {
     pub(super) run: Run,
     /// The server's first answer, if it names its run.
     pub(super) answer: Option<Answer>,
+    /// The ids that servers have shown during this run; see `lua/view.lua`.
+    ids: Mutex<VecDeque<String>>,
     /// True if the server evicts only keys with an expiry, according to its newest answer.
     needs_deadlines: AtomicBool,
     replicas: Mutex<ReplicaWatch>,
@@ -59,6 +63,30 @@ impl Primary {
 
     pub(super) fn is_in_grace(&self) -> bool {
         !self.run.grace_left(Instant::now()).is_zero()
+    }
+
+    pub(super) fn has_id(&self, id: &str) -> bool {
+        self.ids().iter().any(|known| known == id)
+    }
+
+    pub(super) fn add_id(&self, id: &str) {
+        if self.answer.is_some() && !id.is_empty() && !self.has_id(id) {
+            self.ids().push_front(id.to_owned());
+            self.ids().truncate(MAX_IDS);
+        }
+    }
+
+    fn ids(&self) -> MutexGuard<'_, VecDeque<String>> {
+        self.ids.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the argument that `lua/view.lua` compares with the server.
+    pub(super) fn view(&self, is_in_grace: bool) -> String {
+        let mut view = String::from(if is_in_grace { "grace " } else { "" });
+        for (index, id) in self.ids().iter().enumerate() {
+            view.extend([if index == 0 { "ids:" } else { "," }, id]);
+        }
+        view
     }
 
     /// Returns true if the scripts must keep deadlines; see `lua/eviction.lua`.
@@ -76,7 +104,7 @@ pub(super) struct Answer {
     age: Duration,
     lacks_replicas: bool,
     needs_deadlines: bool,
-    pub(super) port: u16,
+    id: String,
     /// The key that was asked, if the shard of the run key was down.
     pub(super) spare_key: Option<String>,
 }
@@ -84,10 +112,10 @@ pub(super) struct Answer {
 impl Answer {
     /// Returns `None` if the server doesn't name its run.
     pub(super) fn parse(reply: &Value) -> Option<Self> {
-        let (name, start, age, lacks_replicas, needs_deadlines, port) =
+        let (name, start, age, lacks_replicas, needs_deadlines, id) =
             from_redis_value_ref(reply).ok()?;
         let age = Duration::from_micros(age);
-        Some(Answer { name, start, age, lacks_replicas, needs_deadlines, port, spare_key: None })
+        Some(Answer { name, start, age, lacks_replicas, needs_deadlines, id, spare_key: None })
     }
 }
 
@@ -110,7 +138,7 @@ impl Runs {
 
     /// Returns the call that asks the server of `key` for its run, and stores nothing.
     pub(super) fn plain_question(key: &[u8]) -> Cmd {
-        scripts::RUN.call(1).arg(key).arg("read").clone()
+        scripts::RUN.call(1).arg(key).arg("read").arg("").clone()
     }
 
     /// Returns the command that asks a server for its run, and stores the start if it's the first.
@@ -123,7 +151,7 @@ impl Runs {
         let mut call = scripts::RUN.call(1);
         // A server that lacks a login would close the connection at a call with many arguments.
         let seen = seen_starts().map(|mut seen| seen.make_contiguous().join(","));
-        call.arg(run_key).arg(mode).arg(seen.unwrap_or_default());
+        call.arg(run_key).arg(mode).arg(seen.unwrap_or_default()).arg("");
         scripts::RUN.to_eval_with_source(&call)
     }
 
@@ -163,10 +191,11 @@ impl Runs {
             !self.is_for_quorum() && answer.as_ref().is_some_and(|it| it.needs_deadlines);
         let new_primary = || {
             answer.iter().for_each(remember_start);
-            Arc::new(Primary { run, answer, ..Primary::default() })
+            Arc::new(Primary { run, answer: answer.clone(), ..Primary::default() })
         };
         let primary = known.entry(id).or_insert_with(new_primary).clone();
         drop(known);
+        answer.iter().for_each(|answer| primary.add_id(&answer.id));
         primary.needs_deadlines.store(needs_deadlines, Ordering::Relaxed);
         let has_changed = connection.primary().is_some_and(|old| !Arc::ptr_eq(&old, &primary));
         connection.set_primary(Some(primary.clone()));

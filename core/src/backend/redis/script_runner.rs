@@ -1,11 +1,11 @@
 //! Runs script calls on one server, by the rules for its [run](super::runs) and its replicas.
 //!
-//! Some commands must share a pipeline: ASKING comes before the call, and WAIT or ROLE after it. If
-//! the server doesn't know the script, the call is retried with the script's source.
+//! Some commands must share a pipeline: ASKING comes before the call, and WAIT or ROLE after it. A call
+//! that the server has rejected is retried after [a repair](super::repairs).
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use redis::{Arg, Cmd, Pipeline, Value};
 
@@ -21,13 +21,16 @@ use super::transport::manager::ConnectionManager;
 use super::{RedisInner, Route};
 use crate::protocol::replicas::Write;
 use crate::protocol::runs::{GrantHistory, Run};
-use crate::runtime::clock::{Instant, with_timeout};
+use crate::runtime::clock::Instant;
 
-/// The maximum number of retries per call: one after NOSCRIPT, and one after READONLY.
-const MAX_RETRIES: usize = 2;
-/// The time for which an acquire whose script is missing waits for the server's run. On a slow server,
-/// the attempt would otherwise end before it has loaded the script.
-const RECHECK_TIMEOUT: Duration = Duration::from_millis(500);
+/// The most retries of a call. A shard may lack both forms of its script, and refuse it in between.
+const MAX_RETRIES: usize = 4;
+
+/// Returns true if this error of a call leads to the retry with this number. A retry after READONLY
+/// costs a connection, so it has a lower limit.
+fn may_retry(error: &RequestError, retry: usize) -> bool {
+    error.is_retryable() && retry <= if error.is_rejected_by_replica() { 2 } else { MAX_RETRIES }
+}
 
 /// The proof that a write needs from the replicas.
 #[derive(Clone, Copy, Debug)]
@@ -98,38 +101,46 @@ impl<'a> ScriptRunner<'a> {
         call: &Cmd,
         asking: bool,
     ) -> Result<ScriptReply, RequestError> {
-        let mut reply = self.run_once(manager, call, asking, false).await;
-        for _ in 0..MAX_RETRIES {
-            if !matches!(&reply, Err(error) if error.is_retryable()) {
-                break;
+        let (mut retry, mut rejection) = (0, None);
+        loop {
+            let sent = Instant::now();
+            match self.run_once(manager, call, asking, rejection.take()).await {
+                Err(error) if may_retry(&error, retry + 1) => {
+                    retry += 1;
+                    // The last retry doesn't rely on the source that another call has sent.
+                    rejection =
+                        Some((error, if retry < MAX_RETRIES { sent } else { Instant::NEVER }));
+                }
+                reply => return reply,
             }
-            let call = self.script.to_eval_with_source(call);
-            reply = self.run_once(manager, &call, asking, true).await;
         }
-        reply
     }
 
+    /// Makes one attempt. A retry has the `rejection` of the previous one, and its send time.
     async fn run_once(
         &self,
         manager: &ConnectionManager,
         call: &Cmd,
         asking: bool,
-        is_retry: bool,
+        rejection: Option<(RequestError, Instant)>,
     ) -> Result<ScriptReply, RequestError> {
         let manager = self.manager(manager);
         let connection = self.connection(&manager).await?;
-        let find_primary = || Box::pin(self.find_primary(&manager, &connection, call, asking));
+        let refusing_id = rejection.as_ref().and_then(|(error, _)| error.refusing_id());
         let primary = match self.known_primary(&connection, call) {
-            // Behind a proxy, a missing script is an idle client's only sign of a restart.
-            Some(primary) if is_retry && self.is(&scripts::ACQUIRE) && !primary.is_in_grace() => {
-                let found = with_timeout(RECHECK_TIMEOUT, find_primary()).await;
-                found.and_then(Result::ok).unwrap_or(primary)
+            Some(primary) if refusing_id.is_none() => primary,
+            _ => {
+                Box::pin(self.find_primary(&manager, &connection, call, asking, refusing_id))
+                    .await?
             }
-            Some(primary) => primary,
-            None => find_primary().await?,
         };
+        let needs_source = rejection.is_some_and(|(error, sent)| {
+            sent == Instant::NEVER
+                || error.is_missing_script() && connection.repairs.claim_source(self.script, sent)
+        });
+        let with_source = needs_source.then(|| self.script.to_eval_with_source(call));
         let (mut runner, run, is_in_grace) = (*self, primary.run, primary.is_in_grace());
-        let call = self.adapt(call, &primary, is_in_grace);
+        let call = self.adapt(with_source.as_ref().unwrap_or(call), &primary, is_in_grace);
         if is_in_grace {
             runner.followers = &[];
         }
@@ -139,8 +150,7 @@ impl<'a> ScriptRunner<'a> {
             return Ok(ScriptReply { value, followers: Vec::new(), acknowledged: Ok(()), run });
         }
         // Boxed, so that the future of a call without replicas stays small.
-        Box::pin(runner.run_pipeline(&manager, &connection, &primary, call.into_owned(), asking))
-            .await
+        Box::pin(runner.run_pipeline(&manager, &connection, &primary, call, asking)).await
     }
 
     async fn run_pipeline(
@@ -154,7 +164,7 @@ impl<'a> ScriptRunner<'a> {
         let (started, slot) = (Instant::now(), self.is_cluster().then(|| slot(first_key(&call))));
         let mut commands = pipeline(call, asking);
         for call in self.followers {
-            commands.add_command(self.adapt(call, primary, false).into_owned());
+            commands.add_command(self.adapt(call, primary, false));
         }
         let mut attempt = None;
         match self.replica_wait {
@@ -205,32 +215,29 @@ impl<'a> ScriptRunner<'a> {
         manager: &ConnectionManager,
         calls: &Pipeline,
     ) -> Vec<Result<ScriptReply, RequestError>> {
-        let run_once = async |calls: &Pipeline| {
-            let results = self.run_all_once(manager, calls).await;
+        let run_once = async |calls: &Pipeline, refusing_ids: &BTreeSet<String>| {
+            let results = self.run_all_once(manager, calls, refusing_ids).await;
             results.unwrap_or_else(|error| vec![Err(error); calls.len()])
         };
-        let mut results = run_once(calls).await;
+        let (mut results, mut has_sent_source) = (run_once(calls, &BTreeSet::new()).await, false);
         for retry in 1..=MAX_RETRIES {
-            let failed: Vec<usize> = (0..results.len())
-                .filter(|&i| matches!(&results[i], Err(error) if error.is_retryable()))
-                .collect();
-            if failed.is_empty() {
-                break;
-            }
+            let (mut failed, mut retries, mut ids) = (Vec::new(), Pipeline::new(), BTreeSet::new());
             // Only the first call carries the script's source, because the server then caches it.
-            // In the last retry all calls do, because a proxy may send each to another shard.
-            let mut retries = Pipeline::with_capacity(failed.len() + 1);
+            // If that wasn't enough, all calls do, because a proxy may send each to another shard.
+            let all_need_source = has_sent_source;
             for (i, call) in calls.cmd_iter().enumerate() {
-                if failed.binary_search(&i).is_ok() {
-                    let first = retries.is_empty();
-                    retries.add_command(if first || retry == MAX_RETRIES {
-                        self.script.to_eval_with_source(call)
-                    } else {
-                        call.clone()
-                    });
-                }
+                let Some(error) = results[i].as_ref().err().filter(|it| may_retry(it, retry))
+                else {
+                    continue;
+                };
+                let needs_source = error.is_missing_script()
+                    && (!std::mem::replace(&mut has_sent_source, true) || all_need_source);
+                let with_source = needs_source.then(|| self.script.to_eval_with_source(call));
+                retries.add_command(with_source.unwrap_or_else(|| call.clone()));
+                ids.extend(error.refusing_id().map(str::to_owned));
+                failed.push(i);
             }
-            for (i, result) in failed.into_iter().zip(run_once(&retries).await) {
+            for (i, result) in failed.into_iter().zip(run_once(&retries, &ids).await) {
                 results[i] = result;
             }
         }
@@ -241,29 +248,30 @@ impl<'a> ScriptRunner<'a> {
         &self,
         manager: &ConnectionManager,
         calls: &Pipeline,
+        refusing_ids: &BTreeSet<String>,
     ) -> Result<Vec<Result<ScriptReply, RequestError>>, RequestError> {
         let Some(first) = calls.cmd_iter().next() else { return Ok(Vec::new()) };
         let manager = self.manager(manager);
         let connection = self.connection(&manager).await?;
+        let find_primary = |id| self.find_primary(&manager, &connection, first, false, id);
+        for id in refusing_ids {
+            find_primary(Some(id)).await?;
+        }
         let primary = match self.known_primary(&connection, first) {
             Some(primary) => primary,
-            None => match self.find_primary(&manager, &connection, first, false).await {
+            None => match find_primary(None).await {
                 // The other calls may have other slots, so each needs its own redirection.
                 Err(error) if error.redirection().is_some() => Arc::default(),
                 primary => primary?,
             },
         };
-        let (mut adapted, is_in_grace) = (Pipeline::new(), primary.is_in_grace());
-        let calls = if is_in_grace || primary.needs_deadlines() || self.is(&scripts::RESTORE) {
-            // A new run lacks the script, and would reject the whole batch.
-            let loading = is_in_grace.then(|| self.script.to_eval_with_source(first));
-            for call in loading.iter().chain(calls.cmd_iter().skip(is_in_grace.into())) {
-                adapted.add_command(self.adapt(call, &primary, is_in_grace).into_owned());
-            }
-            &adapted
-        } else {
-            calls
-        };
+        let (mut adapted, is_in_grace) =
+            (Pipeline::with_capacity(calls.len() + 1), primary.is_in_grace());
+        // A new run lacks the script, and would reject the whole batch.
+        let loading = is_in_grace.then(|| self.script.to_eval_with_source(first));
+        for call in loading.iter().chain(calls.cmd_iter().skip(is_in_grace.into())) {
+            adapted.add_command(self.adapt(call, &primary, is_in_grace));
+        }
         let holder = self.holder.filter(|_| self.is(&scripts::RENEW));
         let tracked = holder.and_then(|redis| redis.tracked.find(&connection));
         let send = async |commands: &Pipeline| match &tracked {
@@ -273,20 +281,19 @@ impl<'a> ScriptRunner<'a> {
         let (results, acknowledged) = match self.replica_wait {
             Some(ReplicaWait::NoFailover) => {
                 let (endpoint, started) = (manager.endpoint(), Instant::now());
-                let results = send(calls).await?;
+                let results = send(&adapted).await?;
                 (
                     results,
                     primary.judge_failover(endpoint, &connection, Write::Renewal, started).await,
                 )
             }
             Some(ReplicaWait::Count { replicas, timeout_ms }) => {
-                let mut commands = calls.clone();
-                commands.add_command(wait_command(replicas, timeout_ms));
-                let mut results = send(&commands).await?;
+                let mut results =
+                    send(adapted.add_command(wait_command(replicas, timeout_ms))).await?;
                 let acknowledged = check_replicas_acknowledged(results.pop(), replicas, timeout_ms);
                 (results, acknowledged)
             }
-            _ => (send(calls).await?, Ok(())),
+            _ => (send(&adapted).await?, Ok(())),
         };
         let reply = |value| ScriptReply {
             value,
@@ -298,23 +305,18 @@ impl<'a> ScriptRunner<'a> {
     }
 
     /// Adds the facts about this primary to a call.
-    fn adapt<'c>(&self, call: &'c Cmd, primary: &Primary, is_in_grace: bool) -> Cow<'c, Cmd> {
+    fn adapt(&self, call: &Cmd, primary: &Primary, is_in_grace: bool) -> Cmd {
         let with_deadlines = || {
             let key = self.holder?.prefix.deadlines_key(slot(first_key(call)));
             self.script.with_deadlines.as_ref()?.to_call_with_key(call, &key)
         };
         let adapted = primary.needs_deadlines().then(with_deadlines).flatten();
-        let mut call = adapted.map_or(Cow::Borrowed(call), Cow::Owned);
+        let mut call = adapted.unwrap_or_else(|| call.clone());
         if self.is(&scripts::RESTORE) {
             let start = primary.answer.as_ref().map_or(0, |answer| answer.start);
-            call.to_mut().arg(primary.run.number()).arg(start);
-        } else if is_in_grace {
-            // The other clients must still miss the script, so that they ask for the run.
-            if self.is(&scripts::ACQUIRE) {
-                call = scripts::with_other_hash(&call).map_or(call, Cow::Owned);
-            }
-            call.to_mut().arg("grace");
+            call.arg(primary.run.number()).arg(start);
         }
+        call.arg(self.script.with_deadlines.is_some().then(|| primary.view(is_in_grace)));
         call
     }
 
@@ -361,12 +363,16 @@ impl<'a> ScriptRunner<'a> {
     async fn find_primary(
         &self,
         manager: &ConnectionManager,
-        connection: &Connection,
+        connection: &Arc<Connection>,
         call: &Cmd,
         asking: bool,
+        refusing_id: Option<&str>,
     ) -> Result<Arc<Primary>, RequestError> {
-        let Some(redis) = self.holder else { return Ok(Arc::default()) };
-        redis.find_run(manager, connection, first_key(call), asking).await
+        let (Some(redis), key) = (self.holder, first_key(call)) else { return Ok(Arc::default()) };
+        match refusing_id {
+            Some(id) => redis.find_run_of(id, manager, connection, key, asking).await,
+            None => redis.find_run(manager, connection, key, asking).await,
+        }
     }
 }
 

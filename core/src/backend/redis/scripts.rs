@@ -7,7 +7,7 @@ use crate::runtime::fork::ForkSafeLazy;
 /// A script, and the hash that identifies it on the server.
 pub(crate) struct Script {
     source: String,
-    sha1: String,
+    pub(super) sha1: String,
     /// The form of a script that changes a lock, for a server that evicts; see `lua/eviction.lua`.
     pub(crate) with_deadlines: Option<Box<Script>>,
 }
@@ -18,20 +18,23 @@ macro_rules! script {
     };
 }
 
-/// Defines a script that changes a lock.
+/// Defines a script that changes a lock. Its last argument is the view of `lua/view.lua`.
 macro_rules! lock_script {
     ($($part:literal),+) => {
         ForkSafeLazy::new(|| {
             let body = concat!($(include_str!($part)),+);
-            let wrapper = concat!(include_str!("lua/info.lua"), include_str!("lua/eviction.lua"));
-            let with_deadlines = Script::new(&wrapper.replace("-- SCRIPT", body));
-            Script { with_deadlines: Some(Box::new(with_deadlines)), ..Script::new(body) }
+            let new = |body: &str| {
+                Script::new(&[include_str!("lua/info.lua"), include_str!("lua/view.lua"), body].concat())
+            };
+            let with_deadlines = new(&include_str!("lua/eviction.lua").replace("-- SCRIPT", body));
+            Script { with_deadlines: Some(Box::new(with_deadlines)), ..new(body) }
         })
     };
 }
 
 pub(crate) static ACQUIRE: ForkSafeLazy<Script> = lock_script!(
     "lua/follower.lua",
+    "lua/check_id.lua",
     "lua/acquire_fast.lua",
     "lua/acquire_claim.lua",
     "lua/acquire_busy.lua",
@@ -51,11 +54,12 @@ pub(crate) static RELEASE_BATCH: ForkSafeLazy<Script> = script!("lua/release_bat
 pub(crate) static RENEW: ForkSafeLazy<Script> = lock_script!("lua/renew.lua");
 pub(crate) static RESTORE: ForkSafeLazy<Script> =
     lock_script!("lua/common.lua", "lua/queue.lua", "lua/restore.lua");
-pub(crate) static RUN: ForkSafeLazy<Script> = script!("lua/info.lua", "lua/run.lua");
+pub(crate) static RUN: ForkSafeLazy<Script> =
+    script!("lua/info.lua", "lua/view.lua", "lua/run.lua");
 pub(crate) static TRANSFER: ForkSafeLazy<Script> =
-    lock_script!("lua/common.lua", "lua/queue.lua", "lua/transfer.lua");
+    lock_script!("lua/check_id.lua", "lua/common.lua", "lua/queue.lua", "lua/transfer.lua");
 pub(crate) static FORCE_RELEASE: ForkSafeLazy<Script> =
-    lock_script!("lua/common.lua", "lua/queue.lua", "lua/force_release.lua");
+    lock_script!("lua/check_id.lua", "lua/common.lua", "lua/queue.lua", "lua/force_release.lua");
 pub(crate) static INSPECT: ForkSafeLazy<Script> = script!("lua/inspect.lua");
 pub(crate) static WATCH: ForkSafeLazy<Script> = script!("lua/watch.lua");
 
@@ -110,12 +114,6 @@ impl Script {
         call.arg(keys).arg(key).arg(arguments);
         Some(if *command == b"EVAL" { self.to_eval_with_source(&call) } else { call })
     }
-}
-
-/// Changes the source in an EVAL call, so that the server caches the script under another hash.
-pub(crate) fn with_other_hash(call: &Cmd) -> Option<Cmd> {
-    let [b"EVAL", source, rest @ ..] = &words(call)[..] else { return None };
-    Some(redis::cmd("EVAL").arg([source, &b"\n"[..]].concat()).arg(rest).clone())
 }
 
 fn words(call: &Cmd) -> Vec<&[u8]> {

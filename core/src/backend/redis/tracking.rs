@@ -5,7 +5,6 @@
 //! [don't count](super::tracked_connection) as changes.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -62,8 +61,6 @@ pub(super) struct TrackingInner {
     prefix: Prefix,
     client: ClientId,
     events: Arc<dyn EventSink>,
-    /// Becomes true when a server accepts the commands.
-    is_tracked: Arc<AtomicBool>,
     pub(super) fallback: Fallback,
     read_discarded: Notify,
 }
@@ -75,7 +72,6 @@ impl Tracking {
         prefix: Prefix,
         client: ClientId,
         events: Arc<dyn EventSink>,
-        is_tracked: Arc<AtomicBool>,
     ) -> Self {
         let leases = Arc::default();
         let fallback = Fallback::new("CLIENT TRACKING", Protection::Notice, events.clone());
@@ -87,7 +83,6 @@ impl Tracking {
             prefix,
             client,
             events,
-            is_tracked,
             fallback,
             read_discarded: Notify::new(),
         };
@@ -236,10 +231,7 @@ impl TrackingInner {
         match track.await.map_err(RequestError::from) {
             Err(error) if error.is_rejection() => Ok(None),
             Err(error) => Err(error),
-            Ok(connection) => {
-                self.is_tracked.store(true, Ordering::Relaxed);
-                Ok(Some((connection, messages)))
-            }
+            Ok(connection) => Ok(Some((connection, messages))),
         }
     }
 

@@ -8,8 +8,7 @@ do
   -- The positions in a record such as '1798541606625175 R 1798541606625174', counted from 1.
   local FLAG_START, FLAG_END = 17, 19
 
-  -- In a grace period, the word for that takes the place of a missing limit.
-  if mode ~= 'poll' and not limit and redis.call('EXISTS', LOCK, QUEUE) == 0 then
+  if mode ~= 'poll' and not limit and not IN_GRACE_PERIOD and redis.call('EXISTS', LOCK, QUEUE) == 0 then
     local time, record = redis.call('TIME'), redis.call('GET', RECORD)
     local seconds, micros = time[1], time[2]
     local token = string.format('%010d%06d', seconds, micros)

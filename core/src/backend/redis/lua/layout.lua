@@ -16,5 +16,3 @@ local EVICTED = 'evicted, and locked until the deadline of its holder'
 local DELETED = 'deleted, and locked until the deadline of its holder'
 -- The reply to the renewal of a lease that the server may have lost with its data.
 local FORGOTTEN = 2
--- A client adds this last argument while holders may still restore leases that the server forgot.
-local IN_GRACE_PERIOD = ARGV[#ARGV] == 'grace'

@@ -113,6 +113,8 @@ read_record()
 local reply
 if holder == caller then
   reply = release_exclusive_lease()
+elseif refusal() then
+  return refusal()
 else
   if IN_GRACE_PERIOD then
     -- The room may belong to a forgotten lease. A waiter takes it once its own period has ended.

@@ -1,5 +1,5 @@
 -- Releases a shared lease, if the lock has no queue and no expired lease. This fast path runs
--- before common.lua. In a grace period, the word for that takes the place of a missing cooldown.
+-- before common.lua.
 if holder and holder ~= ARGV[1] and ARGV[4] == '0' and not ARGV[5]
   and string.sub(holder, 1, #GROUP) == GROUP and redis.call('EXISTS', KEYS[2]) == 0 then
   local LOCK, RECORD, LEASES = KEYS[1], KEYS[3], KEYS[4]

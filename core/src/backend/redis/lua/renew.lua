@@ -19,7 +19,7 @@ local function ended()
   end
   -- After a flush, another shared lease may have begun a new record, which counts all earlier tokens
   -- as lost. A later loss looks the same, so restore.lua looks for a tombstone.
-  return (is_unseen or KEYS[3] and tonumber(lost) > token) and FORGOTTEN or 0
+  return refusal() or (is_unseen or KEYS[3] and tonumber(lost) > token) and FORGOTTEN or 0
 end
 
 if holder == ARGV[1] then

@@ -1,15 +1,21 @@
 -- Names the server's run, which changes with each restart and each promotion of a replica. The
 -- first client of a run stores "<name> <start in microseconds>" in the run key, without an expiry.
--- KEYS: the run key, or any key of this server if the mode is read
--- ARGV: 1 mode: read | first | later, where later means that the client has used another run,
+-- KEYS: the run key, or any key of this server if the mode is probe or read
+-- ARGV: 1 mode: probe | read | first | later, where later means that the client has used another run,
 --   2 the values of run keys that the client's process has seen, with commas between them
--- Returns {name, start, microseconds since the start, 1 if writes wait for replicas, 1 if the
---   server evicts only keys with an expiry, port}. The start is 0 for a run that needs no grace
---   period. The reply is empty if the server or the user lacks INFO, and a replica's is an error.
+-- Returns {name, start, microseconds since the start, 1 if writes wait for replicas, needs_deadlines,
+--   server_id}. The start is 0 for a run that needs no grace period. The reply is empty if the server
+--   or the user lacks INFO, and a replica's is an error. A probe returns 1 if nothing has changed.
 -- A plain INFO would make some proxies close the connection. It would also succeed while the server
 -- serves no keys, because it is loading its data or waiting for its cluster.
+if ARGV[1] == 'probe' then
+  return refusal() or info_field('replication', 'role') ~= 'slave'
+end
+
 local MAX_YOUNG_SECONDS = 60
-local process_id = info_field('server', 'run_id')
+-- Redis 7 can test a permission without an entry in ACL LOG.
+local is_tested, may_call_info = pcall(redis.acl_check_cmd, 'INFO')
+local process_id = (may_call_info or not is_tested) and info_field('server', 'run_id')
 if not process_id then
   return {}
 end
@@ -50,13 +56,5 @@ local function find_start()
 end
 
 local start = mode ~= 'read' and find_start() or 0
-local spares_some_keys = info_field('memory', 'maxmemory_policy') == 'volatile'
-  and info_field('memory', 'maxmemory') ~= '0'
-return {
-  name,
-  start,
-  now - start,
-  string.find(rejection, 'NOREPLICAS') and 1 or 0,
-  spares_some_keys and 1 or 0,
-  tonumber(info_field('server', 'tcp_port') or 0),
-}
+local lacks_replicas = string.find(rejection, 'NOREPLICAS') and 1 or 0
+return {name, start, now - start, lacks_replicas, needs_deadlines(), server_id()}

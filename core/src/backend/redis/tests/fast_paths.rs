@@ -179,7 +179,7 @@ fn g3_g7_g8_the_fast_paths_reply_and_store_as_the_general_code_does_slow() {
             let caller = callers.iter_mut().nth_back(age).unwrap();
             let (ttl, token) = (caller.ttl.to_string(), caller.tokens.last().unwrap().to_string());
             let mut arguments = vec![caller.value.clone(), "channel:".into()];
-            let grace = (rng.u8(..20) == 0).then(|| "grace".to_owned());
+            let view = if rng.u8(..20) == 0 { "grace" } else { "" }.to_owned();
             match kind {
                 0..10 => {
                     let mode = rng.choice(["try", "try", "try", "try", "enqueue", "poll"]).unwrap();
@@ -187,7 +187,7 @@ fn g3_g7_g8_the_fast_paths_reply_and_store_as_the_general_code_does_slow() {
                     let seen = if rng.u8(..10) == 0 { seen } else { 0 };
                     arguments.extend([ttl, mode.into(), format!("{seen:016}")]);
                     arguments.extend((caller.limit > 1).then(|| caller.limit.to_string()));
-                    arguments.extend(grace);
+                    arguments.push(view);
                     let reply = twins.run(&acquire, ALL_KEYS, &arguments);
                     let granted = replies::parse_acquire_reply(&reply).and_then(|it| it.token());
                     caller.tokens.extend(granted.map(Token::get));
@@ -197,13 +197,15 @@ fn g3_g7_g8_the_fast_paths_reply_and_store_as_the_general_code_does_slow() {
                     arguments.push(if rng.u8(..4) == 0 { any_token } else { token });
                     arguments.push(u8::from(rng.u8(..15) == 0).to_string());
                     arguments.extend((rng.u8(..10) == 0).then(|| "500".into()));
-                    arguments.extend(grace);
+                    arguments.push(view);
                     twins.run(&release, ALL_KEYS, &arguments);
                 }
                 _ if token == "0" => {}
-                16 => _ = twins.run(&renew, &[1, 3, 4], &[caller.value.clone(), ttl, token]),
-                17 => _ = twins.run(&restore, ALL_KEYS, &[arguments, vec![ttl, token]].concat()),
-                18 => _ = twins.run(&force, ALL_KEYS, &arguments),
+                16 => _ = twins.run(&renew, &[1, 3, 4], &[caller.value.clone(), ttl, token, view]),
+                17 => {
+                    _ = twins.run(&restore, ALL_KEYS, &[arguments, vec![ttl, token, view]].concat())
+                }
+                18 => _ = twins.run(&force, ALL_KEYS, &[arguments, vec![view]].concat()),
                 _ => _ = twins.run(rng.choice(&disturbances).unwrap(), ALL_KEYS, &[]),
             }
         }
@@ -318,7 +320,7 @@ fn a_claim_and_a_failed_try_reply_before_the_general_code() {
     for (caller, mode, expected) in [(&holder, "poll", "granted"), (&rival, "try", "busy")] {
         let keys = ["EVAL", fast_paths, "4", "lock", "queue", "record", "leases"];
         let reply: Vec<String> =
-            server.query(&[&keys[..], &[caller, "", "30000", mode, "0"]].concat());
+            server.query(&[&keys[..], &[caller, "", "30000", mode, "0", ""]].concat());
         assert_eq!(reply.first().map(String::as_str), Some(expected));
     }
 }

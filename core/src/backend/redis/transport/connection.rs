@@ -18,6 +18,7 @@ use super::connector::Connector;
 use super::socket::{Socket, SocketState};
 use super::system::DirectDriver;
 use crate::backend::redis::error::{Redirection, RequestError};
+use crate::backend::redis::repairs::Repairs;
 use crate::backend::redis::replication::SharedWait;
 use crate::backend::redis::replies::is_not_primary;
 use crate::backend::redis::runs::Primary;
@@ -64,6 +65,7 @@ pub(crate) struct Connection {
     /// The primary's replica count when the connection was opened. It is set only with Sentinel.
     initial_replica_count: AtomicUsize,
     pub(in crate::backend::redis) shared_wait: SharedWait,
+    pub(in crate::backend::redis) repairs: Repairs,
     /// The server's run, once a request has asked for it.
     primary: Mutex<Option<Arc<Primary>>>,
     is_watched: AtomicBool,
@@ -204,6 +206,7 @@ impl Connection {
             address,
             initial_replica_count: AtomicUsize::new(0),
             shared_wait: SharedWait::default(),
+            repairs: Repairs::default(),
             primary: Mutex::default(),
             is_watched: AtomicBool::new(false),
         }))
