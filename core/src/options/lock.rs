@@ -14,6 +14,7 @@ use crate::protocol::timeouts::job_wait;
 
 /// A renewed lease needs no long ttl, so a longer one is probably meant in milliseconds.
 const LONGEST_USUAL_TTL: Duration = Duration::from_secs(3600);
+pub(crate) const DEFAULT_TTL: Duration = Duration::from_secs(30);
 
 /// The options of a lock. [`Client::lock_with`](crate::Client::lock_with) checks them before any
 /// I/O.
@@ -51,7 +52,7 @@ impl Default for LockOptions {
     fn default() -> Self {
         LockOptions {
             timeout: None,
-            ttl: Duration::from_secs(30),
+            ttl: DEFAULT_TTL,
             renew: true,
             max_hold: None,
             min_hold: Duration::ZERO,

@@ -34,8 +34,8 @@ pub(crate) enum State {
     /// Another name of the lock is lost. The holder may still be working, so this name stays locked
     /// until its release or its deadline. It is only renewed if that other name is `Kept`.
     RunningOut,
-    /// The lease is lost because a [run](crate::protocol::runs) has forgotten it, but keeps its lock
-    /// until its release or its deadline. Renewals continue, because the holder may still be working.
+    /// The lease is lost, because a [run](crate::protocol::runs) has forgotten it or an outage has
+    /// outlasted it. The client restores and renews its key, because the holder may still be working.
     Kept,
     /// The lease is lost, and the client has yet to release anything that the server has left of it.
     Clearing,
@@ -210,6 +210,10 @@ pub(crate) struct LeaseMachine {
     needs_refill: bool,
     /// True if the lease is `Kept`, and the server lacks its key.
     needs_restore: bool,
+    /// True if the lease has missed its deadline, so that the first reply to a restore decides.
+    is_late: bool,
+    /// True if the backend's next run may take a lease back that has missed its deadline.
+    pub(crate) outlasts_outage: bool,
     /// True if renewals continue while the lease keeps its lock after a loss.
     outlasts_loss: bool,
     /// True if the server has ended the grant, even after this lease's release.
@@ -245,6 +249,8 @@ impl LeaseMachine {
             check: None,
             needs_refill: false,
             needs_restore: false,
+            is_late: false,
+            outlasts_outage: false,
             outlasts_loss: true,
             is_revoked: false,
             is_stored: false,
@@ -291,8 +297,9 @@ impl LeaseMachine {
         let event = self.without_stale_reply(event);
         let mut step =
             Step { found: self.state, cause: None, has_expired: false, report: None, action: None };
-        if self.state.has_lock() && now >= self.deadline.get() {
-            step.cause = self.lose(State::Clearing, LossCause::Revoked, now);
+        let is_given_up = self.is_late && !self.is_renewed();
+        if self.state.has_lock() && (now >= self.deadline.get() || is_given_up) {
+            step.cause = self.on_deadline(now);
             step.has_expired = !matches!(event, Event::Revoked | Event::Forgotten);
             step.found = self.state;
         }
@@ -337,16 +344,10 @@ impl LeaseMachine {
                 }
             }
             Event::Forgotten => {
-                self.is_revoked = true;
-                self.waiter.history.forget();
                 if state.is_held() {
                     step.cause = self.lose(State::Kept, LossCause::Revoked, now);
                 }
-                if state.has_lock() && !std::mem::replace(&mut self.needs_restore, true) {
-                    let regular_due = self.deadline.get();
-                    self.due = now;
-                    self.check = Some(PendingCheck { since: now, regular_due, has_hint: false });
-                }
+                self.begin_restore(now);
             }
             Event::AllTaken(limits) if state == State::Held => self.on_all_taken(limits, now),
             // The log and the holder's error only report the first loss of a lock.
@@ -391,9 +392,35 @@ impl LeaseMachine {
         match reply {
             _ if is_restore != (is_kept && self.needs_restore) => Event::Clock,
             Ok(RenewReply::Lost) => Event::Revoked,
+            Ok(RenewReply::Forgotten) if self.is_late => Event::Revoked,
             Ok(RenewReply::Forgotten) if !is_restore => Event::Forgotten,
             Ok(RenewReply::Kept) if !is_kept => Event::Forgotten,
             _ => event,
+        }
+    }
+
+    /// Loses a lease at its deadline. If the holder may still be working, the client keeps asking,
+    /// because the outage may end with a new run. The deadline then only paces those requests.
+    fn on_deadline(&mut self, now: Instant) -> Option<LossCause> {
+        let keeps_asking =
+            self.outlasts_outage && self.is_renewed() && self.deadline.may_renew(now);
+        let state = if keeps_asking { State::Kept } else { State::Clearing };
+        let cause = self.lose(state, LossCause::Revoked, now);
+        if keeps_asking {
+            self.deadline.raise(deadline(now, self.waiter.ttl));
+            self.is_late = true;
+            self.begin_restore(now);
+        }
+        cause
+    }
+
+    fn begin_restore(&mut self, now: Instant) {
+        self.is_revoked = true;
+        self.waiter.history.forget();
+        if self.state.has_lock() && !std::mem::replace(&mut self.needs_restore, true) {
+            let regular_due = self.deadline.get();
+            self.due = now;
+            self.check = Some(PendingCheck { since: now, regular_due, has_hint: false });
         }
     }
 
@@ -458,7 +485,7 @@ impl LeaseMachine {
         };
         let purpose = if self.needs_restore { Purpose::Restore } else { purpose };
         let is_urgent = std::mem::replace(&mut self.lacks_reply, true) || self.check.is_some();
-        let renewal = Renewal { is_urgent, ..renewal };
+        let renewal = Renewal { is_urgent, is_late: self.is_late, ..renewal };
         self.requests_sent = self.requests_sent.wrapping_add(1);
         // If no reply arrives, a stalled server still gets another request before the deadline.
         self.retry_within(timeout, now);
@@ -486,7 +513,7 @@ impl LeaseMachine {
             }
             (RenewReply::Kept, _) => {
                 self.extend(deadline(request.sent, self.waiter.ttl), now);
-                self.needs_restore = false;
+                (self.needs_restore, self.is_late) = (false, false);
             }
             _ => {}
         }

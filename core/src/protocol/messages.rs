@@ -112,12 +112,16 @@ pub(crate) struct Renewal {
     pub(crate) is_confirmation: bool,
     /// True if the lease's last request had no success, or the server may have dropped the lease.
     pub(crate) is_urgent: bool,
+    /// True for the restore of a lease that has missed its deadline, which only a run in its grace
+    /// period accepts.
+    pub(crate) is_late: bool,
 }
 
 impl Renewal {
     /// Creates a renewal with the lease's original ttl.
     pub(crate) fn new(waiter: Arc<LockRequest>, token: Token) -> Self {
-        Renewal { ttl: waiter.ttl, waiter, token, is_confirmation: false, is_urgent: false }
+        let (is_confirmation, is_urgent, is_late) = Default::default();
+        Renewal { ttl: waiter.ttl, waiter, token, is_confirmation, is_urgent, is_late }
     }
 }
 

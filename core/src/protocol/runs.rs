@@ -6,6 +6,7 @@
 //!   keeps the start of that period, and a client that has used another run counts from its arrival.
 //! - **A forgotten lease is lost, but keeps its lock.** If a run lacks a lease that another run has
 //!   confirmed, or has no trace of it, the client restores the key while the holder may be working.
+//! - **So does a lease that an outage has outlasted**, if the first run that answers is in its grace period.
 //! - **A lost lease stays lost**, because a rival may have come and gone without leaving a record.
 //!
 //! NFS and Chubby have such a grace period too.

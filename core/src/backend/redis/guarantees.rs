@@ -1,6 +1,7 @@
 //! Derives the safety guarantees from the configuration of each Redis server.
 
 use std::collections::HashMap;
+use std::time::Duration;
 
 use redis::{Cmd, FromRedisValue, cmd, from_redis_value};
 
@@ -12,6 +13,7 @@ use crate::config::replicas::Replicas;
 use crate::diagnostics::describe::HumanDuration;
 use crate::diagnostics::guarantees::{Guarantee, SYNCHRONIZE_CLOCKS, Safety};
 use crate::error::Result;
+use crate::options::lock::DEFAULT_TTL;
 use crate::runtime::clock::unix_micros;
 
 /// The clock skew, in microseconds, below which the server's clock is reported as in sync.
@@ -45,7 +47,11 @@ impl RedisInner {
                 self.ask(&manager, cmd("CONFIG").arg("GET").arg("appendfsync")).await?;
             all.push(restart_guarantee(&info, fsync.and_then(|pair| pair.get(1).cloned())));
             all.push(self.memory_guarantee(&info));
-            all.push(self.failover_guarantee(&info));
+            let failover = self.failover_guarantee(&info);
+            all.push(match manager.endpoint() {
+                Endpoint::Primary(it) => check_down_after(failover, it.down_after().await),
+                _ => failover,
+            });
             all.push(match self.ask::<(u64, u64)>(&manager, &cmd("TIME")).await? {
                 Some((seconds, micros)) => check_clock_skew(
                     seconds.saturating_mul(1_000_000).saturating_add(micros),
@@ -276,6 +282,20 @@ fn memory_guarantee(info: &ServerInfo, keeps_deadlines: bool) -> Guarantee {
     }
 }
 
+/// Adds the risk of sentinels that wait so long that a failover ends the leases with the default ttl.
+fn check_down_after(failover: Guarantee, down_after: Option<Duration>) -> Guarantee {
+    let Some(time) = down_after.filter(|time| *time > DEFAULT_TTL / 2) else { return failover };
+    let text = format!(
+        "Sentinel waits for {} before a failover (down-after-milliseconds), so holders with the \
+         default ttl lose their leases. {}",
+        HumanDuration(time),
+        failover.text
+    );
+    let own = "run `SENTINEL SET <name> down-after-milliseconds 5000` on each sentinel";
+    let remedy = failover.remedy.map_or(own.into(), |other| format!("{own}, and {other}"));
+    Guarantee::new("failover", Safety::Risk, text).with_remedy(remedy)
+}
+
 fn check_clock_skew(server: u64, local: u64) -> Guarantee {
     let skew = server.abs_diff(local);
     let new = |safety, text: String| Guarantee::new("clock", safety, text);
@@ -283,7 +303,7 @@ fn check_clock_skew(server: u64, local: u64) -> Guarantee {
         return new(Safety::Safe, "The server's clock agrees with this machine's.".into());
     }
     let direction = if server > local { "ahead of" } else { "behind" };
-    let skew = HumanDuration(std::time::Duration::from_micros(skew));
+    let skew = HumanDuration(Duration::from_micros(skew));
     new(
         Safety::Safe,
         format!(

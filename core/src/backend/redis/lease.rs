@@ -326,11 +326,12 @@ impl RedisInner {
         as_cooldowns: bool,
     ) -> Vec<Result<ScriptReply, RequestError>> {
         let mut batch = self.new_batch(leases.len());
-        for Renewal { waiter, token, ttl, .. } in leases {
+        for Renewal { waiter, token, ttl, is_late, .. } in leases {
             let tombstones = self.prefix.keys(&waiter.name).tombstones();
             let (mut call, slot) = self.build_call(&scripts::RESTORE, waiter, Some(tombstones));
             let run = as_cooldowns.then(|| waiter.history.confirmed_by().to_string());
             call.arg(whole_millis(*ttl).max(1)).arg(token.get()).arg(run.unwrap_or_default());
+            call.arg(is_late.then(|| whole_millis(GRACE_PERIOD).to_string()).unwrap_or_default());
             self.add_to_batch(&mut batch, call, slot);
         }
         self.send_all(self.runner(&scripts::RESTORE, None), &batch).await

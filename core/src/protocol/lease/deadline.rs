@@ -56,6 +56,11 @@ impl Deadline {
         self.of_grant < self.max_hold
     }
 
+    /// Returns true if the lease has automatic renewals, and `max_hold` still allows them.
+    pub(super) fn may_renew(&self, now: Instant) -> bool {
+        self.renews() && now < self.max_hold
+    }
+
     /// Disables `min_hold`, so that a release starts no cooldown.
     pub(crate) fn skip_min_hold(&mut self) {
         self.min_hold = Instant::default();

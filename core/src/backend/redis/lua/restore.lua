@@ -2,17 +2,22 @@
 -- lease stays lost, and takes nothing from a holder that has entered in this run.
 -- KEYS: those of common.lua, and the tombstones of force_release.lua
 -- ARGV: 1 owner value, 2 channel prefix, 3 ms to last, 4 token, 5 for a cooldown the number of the
---   run that has it and otherwise '', 6 the number of this run, 7 its start; see run.lua
+--   run that has it and otherwise '', 6 the grace period in ms if the lease has missed its deadline
+--   and otherwise '', 7 the number of this run, 8 its start; see run.lua
 -- Returns 1 if the lock now lasts that long, 2 if a rival has it, or 0 if the lease had ended.
 local lease, left, token = ARGV[1], tonumber(ARGV[3]), tonumber(ARGV[4])
-local id, wants_cooldown, run_start = owner_id(lease), ARGV[5] ~= '', tonumber(ARGV[7])
+local id, wants_cooldown, run_start = owner_id(lease), ARGV[5] ~= '', tonumber(ARGV[8])
+local late_grace = tonumber(ARGV[6])
 local _, _, limit = parse_owner(lease)
 local value = wants_cooldown and cooldown_value(lease) or lease
 local holder = redis.call('GET', LOCK)
 local min_limit = parse_min_limit(holder)
 local own_score = limit > 1 and redis.call('ZSCORE', LEASES, value)
-if ARGV[5] == ARGV[6] then
+if ARGV[5] == ARGV[7] then
   return 1
+elseif late_grace and now() - run_start >= late_grace * 1000 then
+  -- Others may have held the lock since, so only a run that has admitted none takes a late lease.
+  return refusal() or 0
 end
 
 -- A token is at least the time of its grant, so this run has made no grant if all are lower.
@@ -26,7 +31,7 @@ local has_tombstone = redis.call('ZSCORE', KEYS[5], id)
   or tonumber(redis.call('ZSCORE', KEYS[5], 'all') or 0) >= math.floor(token / 1000)
   or not wants_cooldown and redis.call('ZSCORE', QUEUE, id)
 local was_deleted = not holder and own_score and is_live(own_score)
-local has_successor = limit == 1 and is_inherited and record.token > token
+local has_successor = limit == 1 and (is_inherited or late_grace) and (record.token or 0) > token
 if has_tombstone or was_deleted or has_successor then
   return 0
 elseif holder == value or holder == EVICTED or holder == DELETED then

@@ -203,7 +203,10 @@ fn g3_g7_g8_the_fast_paths_reply_and_store_as_the_general_code_does_slow() {
                 _ if token == "0" => {}
                 16 => _ = twins.run(&renew, &[1, 3, 4], &[caller.value.clone(), ttl, token, view]),
                 17 => {
-                    _ = twins.run(&restore, ALL_KEYS, &[arguments, vec![ttl, token, view]].concat())
+                    _ = {
+                        let rest = [&*ttl, &token, "", "", "1", "0", &view].map(str::to_owned);
+                        twins.run(&restore, &[1, 2, 3, 4, 5], &[&arguments[..], &rest].concat())
+                    }
                 }
                 18 => _ = twins.run(&force, ALL_KEYS, &[arguments, vec![view]].concat()),
                 _ => _ = twins.run(rng.choice(&disturbances).unwrap(), ALL_KEYS, &[]),

@@ -157,6 +157,12 @@ impl Sentinels {
         self.fallback.is_active()
     }
 
+    /// Returns the longest `down-after-milliseconds` of the sentinels.
+    pub(crate) async fn down_after(&self) -> Option<Duration> {
+        self.hear_all(Instant::now()).await;
+        self.state().members.iter().filter_map(|member| member.view()?.down_after).max()
+    }
+
     /// Returns true if the last query has named another primary.
     pub(crate) fn has_replaced(&self, primary: &ConnectionAddr) -> bool {
         self.state().last_primary.as_ref() != Some(primary)

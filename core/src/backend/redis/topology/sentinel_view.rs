@@ -92,6 +92,8 @@ pub(super) struct View {
     peer_count: Option<usize>,
     /// The number of sentinels that can declare the primary dead.
     quorum: Option<usize>,
+    /// The silence after which this sentinel declares the primary dead.
+    pub(super) down_after: Option<Duration>,
     /// The number of replicas that `primary` should have.
     replicas: Option<usize>,
 }
@@ -141,6 +143,7 @@ impl View {
             peers,
             peer_count: state.number("num-other-sentinels"),
             quorum: state.number("quorum"),
+            down_after: state.number("down-after-milliseconds").map(Duration::from_millis),
             replicas: replicas.map(|count| if lists_old_replicas { 0 } else { count }),
         }
     }
