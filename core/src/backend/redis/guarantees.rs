@@ -41,11 +41,12 @@ impl ServerInfo {
 impl RedisInner {
     pub(super) async fn guarantees(&self) -> Result<Vec<Guarantee>> {
         let mut all = Vec::new();
+        let gap = self.runs.fallback.is_active().then_some("Scripts can't call INFO, so clients don't see a restart or a failover, and another one can enter before a holder has restored its lock.");
         for manager in self.current_managers().await? {
             let info = self.server_info(&manager).await?;
             let fsync: Option<Vec<String>> =
                 self.ask(&manager, cmd("CONFIG").arg("GET").arg("appendfsync")).await?;
-            all.push(restart_guarantee(&info, fsync.and_then(|pair| pair.get(1).cloned())));
+            all.push(restart_guarantee(&info, fsync.and_then(|pair| pair.get(1).cloned()), gap));
             all.push(self.memory_guarantee(&info));
             let failover = self.failover_guarantee(&info);
             all.push(match manager.endpoint() {
@@ -113,7 +114,7 @@ impl RedisInner {
     }
 
     fn memory_guarantee(&self, info: &ServerInfo) -> Guarantee {
-        memory_guarantee(info, self.runs.keeps_deadlines(info.field("run_id")))
+        memory_guarantee(info, !self.runs.is_for_quorum())
     }
 
     fn failover_guarantee(&self, info: &ServerInfo) -> Guarantee {
@@ -217,15 +218,17 @@ fn lasting_remedy(setting: &str) -> String {
     )
 }
 
-fn restart_guarantee(info: &ServerInfo, fsync: Option<String>) -> Guarantee {
-    let new = |safety, text| Guarantee::new("restart", safety, text);
+/// `gap` says why holders don't go first after a restart, if they don't.
+fn restart_guarantee(info: &ServerInfo, fsync: Option<String>, gap: Option<&str>) -> Guarantee {
+    let new = |safety, text: &str| {
+        Guarantee::new("restart", safety, gap.map_or(text.into(), |gap| format!("{text} {gap}")))
+    };
     if info.field("aof_enabled").is_empty() {
-        let text = "The server doesn't report whether it persists its data. Without INFO, holders \
-                    restore their locks after a restart, but another client can enter first.";
+        let text = "The server doesn't report whether it persists its data.";
         return new(Safety::Unknown, text).with_remedy("give the user +info");
     }
     if info.numeric_field("aof_enabled") == 0 {
-        let text = if !info.field("run_id").is_empty() {
+        let text = if gap.is_none() {
             "A restart loses all locks acquired since the last snapshot. Their holders lose their \
              leases, but keep other fencelock clients out, unless they are paused or cut off for the \
              first 1.5 s. Detached leases, and the cooldowns of processes that have ended, are lost."
@@ -337,9 +340,12 @@ mod tests {
             let info = info(&format!("maxmemory:100\r\nmaxmemory_policy:{policy}"));
             assert_eq!(memory_guarantee(&info, true).safety, expected, "{policy}");
         }
-        assert_eq!(restart_guarantee(&info("aof_enabled:0"), None).safety, Safety::Risk);
-        assert_eq!(restart_guarantee(&info("aof_enabled:1"), None).safety, Safety::Safe);
-        assert_eq!(restart_guarantee(&info("aof_enabled:1"), Some("always".into())).remedy, None);
+        assert_eq!(restart_guarantee(&info("aof_enabled:0"), None, None).safety, Safety::Risk);
+        assert_eq!(restart_guarantee(&info("aof_enabled:1"), None, None).safety, Safety::Safe);
+        assert_eq!(
+            restart_guarantee(&info("aof_enabled:1"), Some("always".into()), None).remedy,
+            None
+        );
         assert_eq!(check_clock_skew(1_000_000, 1_400_000).remedy, None);
         assert!(check_clock_skew(1_000_000, 3_000_000).text.contains("2 s behind"));
     }

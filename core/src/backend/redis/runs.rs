@@ -27,6 +27,8 @@ use crate::runtime::host;
 /// needs over 30 s for a failover by default.
 const SEARCH_TIME: Duration = Duration::from_secs(60);
 const SEARCH_INTERVAL: Duration = Duration::from_millis(500);
+/// The time after which a call also compares the server's eviction policy.
+const POLICY_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_SEEN_STARTS: usize = 16;
 /// The most ids of one run. With more shards behind a proxy, some calls need another question.
 const MAX_IDS: usize = 128;
@@ -49,8 +51,10 @@ pub(super) struct Primary {
     pub(super) answer: Option<Answer>,
     /// The ids that servers have shown during this run; see `lua/view.lua`.
     ids: Mutex<VecDeque<String>>,
-    /// True if the server evicts only keys with an expiry, according to its newest answer.
+    /// True unless the server's newest answer says that deadlines are needless.
     needs_deadlines: AtomicBool,
+    /// The instant from which a call compares the eviction policy, in nanoseconds.
+    next_policy_check: AtomicU64,
     replicas: Mutex<ReplicaWatch>,
     /// The instant from which a connection that tracks another run is replaced, in nanoseconds.
     pub(super) next_tracking_replacement: AtomicU64,
@@ -83,10 +87,21 @@ impl Primary {
     /// Returns the argument that `lua/view.lua` compares with the server.
     pub(super) fn view(&self, is_in_grace: bool) -> String {
         let mut view = String::from(if is_in_grace { "grace " } else { "" });
+        if self.answer.is_some()
+            && self.next_policy_check.load(Ordering::Relaxed) <= Instant::now().as_nanos()
+        {
+            self.postpone_policy_check();
+            view.push_str(if self.needs_deadlines() { "deadlines:1 " } else { "deadlines:0 " });
+        }
         for (index, id) in self.ids().iter().enumerate() {
             view.extend([if index == 0 { "ids:" } else { "," }, id]);
         }
         view
+    }
+
+    fn postpone_policy_check(&self) {
+        self.next_policy_check
+            .store(Instant::now().plus(POLICY_INTERVAL).as_nanos(), Ordering::Relaxed);
     }
 
     /// Returns true if the scripts must keep deadlines; see `lua/eviction.lua`.
@@ -167,7 +182,7 @@ impl Runs {
         if answer.is_none() && !self.is_for_quorum() && self.fallback.begin() {
             tracing::warn!(
                 target: ADVICE,
-                "scripts cannot call INFO, so a lock can have two holders after a restart or an eviction; allow this user INFO"
+                "scripts cannot call INFO, so a lock can have two holders after a restart; allow this user INFO"
             );
         }
         let id =
@@ -188,7 +203,7 @@ impl Runs {
             }
         };
         let needs_deadlines =
-            !self.is_for_quorum() && answer.as_ref().is_some_and(|it| it.needs_deadlines);
+            !self.is_for_quorum() && answer.as_ref().is_none_or(|it| it.needs_deadlines);
         let new_primary = || {
             answer.iter().for_each(remember_start);
             Arc::new(Primary { run, answer: answer.clone(), ..Primary::default() })
@@ -196,8 +211,11 @@ impl Runs {
         let primary = known.entry(id).or_insert_with(new_primary).clone();
         drop(known);
         answer.iter().for_each(|answer| primary.add_id(&answer.id));
-        primary.needs_deadlines.store(needs_deadlines, Ordering::Relaxed);
-        let has_changed = connection.primary().is_some_and(|old| !Arc::ptr_eq(&old, &primary));
+        primary.postpone_policy_check();
+        // After a change of the policy, each holder's next request writes its deadline.
+        let has_changed = primary.needs_deadlines.swap(needs_deadlines, Ordering::Relaxed)
+            != needs_deadlines
+            || connection.primary().is_some_and(|old| !Arc::ptr_eq(&old, &primary));
         connection.set_primary(Some(primary.clone()));
         if is_new || is_handshake {
             self.watch(connection, key);
@@ -207,12 +225,6 @@ impl Runs {
             self.backend.upgrade().iter().for_each(RedisInner::restore_cooldowns);
         }
         Ok(primary)
-    }
-
-    /// Returns true if the scripts keep deadlines on the server with this `run_id`.
-    pub(super) fn keeps_deadlines(&self, run_id: &str) -> bool {
-        let is_match = |name: &String| !run_id.is_empty() && name.starts_with(run_id);
-        self.known().iter().any(|(name, it)| is_match(name) && it.needs_deadlines())
     }
 
     /// Returns true if the scripts keep deadlines on any server that this client has used.
@@ -231,7 +243,7 @@ impl Runs {
         });
     }
 
-    fn is_for_quorum(&self) -> bool {
+    pub(super) fn is_for_quorum(&self) -> bool {
         self.backend.strong_count() == 0
     }
 

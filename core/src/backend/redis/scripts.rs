@@ -60,7 +60,7 @@ pub(crate) static TRANSFER: ForkSafeLazy<Script> =
     lock_script!("lua/check_id.lua", "lua/common.lua", "lua/queue.lua", "lua/transfer.lua");
 pub(crate) static FORCE_RELEASE: ForkSafeLazy<Script> =
     lock_script!("lua/check_id.lua", "lua/common.lua", "lua/queue.lua", "lua/force_release.lua");
-pub(crate) static INSPECT: ForkSafeLazy<Script> = script!("lua/inspect.lua");
+pub(crate) static INSPECT: ForkSafeLazy<Script> = script!("lua/info.lua", "lua/inspect.lua");
 pub(crate) static WATCH: ForkSafeLazy<Script> = script!("lua/watch.lua");
 
 /// The scripts of a quorum.

@@ -40,7 +40,7 @@ else
 end
 -- The token record isn't marked as released, so the holder's own release will report a loss.
 local client = parse_owner(value)
-if client or value == EVICTED or value == DELETED then
+if client or value == EVICTED then
   redis.call('ZREMRANGEBYSCORE', KEYS[5], '0', now_ms() - RECORD_TTL)
   redis.call('ZADD', KEYS[5], now_ms() + (client and left or 0), client and owner_id(value) or 'all')
   redis.call('PEXPIRE', KEYS[5], math.max(left + RECORD_TTL, redis.call('PTTL', KEYS[5])))

@@ -15,8 +15,14 @@ local function server_id()
   return string.sub(id or 'none', -12)
 end
 
--- Returns 1 if the locks need the deadlines of eviction.lua, and otherwise 0.
+-- Returns 1 unless the server says that the deadlines of eviction.lua are needless, because it
+-- evicts nothing, or would evict them too.
 local function needs_deadlines()
-  local spares_some_keys = info_field('memory', 'maxmemory_policy') == 'volatile'
+  local spares_some_keys = (info_field('memory', 'maxmemory_policy') or 'volatile') == 'volatile'
   return spares_some_keys and info_field('memory', 'maxmemory') ~= '0' and 1 or 0
+end
+
+-- An eviction looks like a DEL, unless the server says that it has never evicted a key.
+local function has_evicted()
+  return info_field('stats', 'evicted_keys') ~= '0'
 end

@@ -9,7 +9,7 @@ local left = redis.call('PTTL', KEYS[1])
 if KEYS[5] and not value then
   local deadline = tonumber(redis.call('ZSCORE', KEYS[5], KEYS[1]) or 0)
   local until_deadline = deadline - time[1] * 1000 - math.floor(time[2] / 1000)
-  if until_deadline > 0 then
+  if until_deadline > 0 and has_evicted() then
     value, left = EVICTED, until_deadline
   end
 end

@@ -11,8 +11,7 @@ local ID_START, ID_END, TOKEN_END = 5, 36, 16
 local FLAG_OFFSET = '17'
 -- The lock's value begins with this text while shared leases hold the lock.
 local GROUP = 'fl1:limit:'
--- The values that take the place of a lock before its deadline; see eviction.lua.
+-- The value that takes the place of a lock before its deadline; see eviction.lua.
 local EVICTED = 'evicted, and locked until the deadline of its holder'
-local DELETED = 'deleted, and locked until the deadline of its holder'
 -- The reply to the renewal of a lease that the server may have lost with its data.
 local FORGOTTEN = 2

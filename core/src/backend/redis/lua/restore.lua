@@ -34,11 +34,10 @@ local was_deleted = not holder and own_score and is_live(own_score)
 local has_successor = limit == 1 and (is_inherited or late_grace) and (record.token or 0) > token
 if has_tombstone or was_deleted or has_successor then
   return 0
-elseif holder == value or holder == EVICTED or holder == DELETED then
+elseif holder == value or holder == EVICTED then
   left = math.max(left, redis.call('PTTL', LOCK))
-  if holder ~= value then
-    -- A new run doesn't know that the previous one has evicted keys.
-    redis.call('SET', LOCK, EVICTED, 'PX', left)
+  if holder == EVICTED then
+    redis.call('PEXPIRE', LOCK, left)
     return 1
   end
 end

@@ -97,12 +97,18 @@ async fn g1_a_deadline_follows_renewals_and_cooldowns() {
 
 #[tokio::test]
 #[ignore = "needs a server: make test-core"]
-async fn g6_a_del_frees_the_lock_at_its_deadline_and_a_forced_release_at_once() {
+async fn g6_a_del_frees_the_lock_at_once_unless_the_server_has_evicted_a_key() {
     let mut fixture = Fixture::evicting().await;
     let lease = fixture.lease(1).await;
     fixture.expire_lock();
+    assert!(fixture.redis.inspect(&lease.waiter.name).await.unwrap().holders.is_empty());
     assert_eq!(fixture.renew_until_reply(&lease).await, RenewReply::Lost);
-    fixture.end(&lease).await;
+    assert_eq!(fixture.deadlines(), [""; 0]);
+
+    let () = fixture.command(&["SET", "page", "text", "EX", "100"]);
+    fixture.evict(&[&"page".to_owned()]);
+    fixture.lease(1).await;
+    fixture.expire_lock();
     assert!(fixture.is_busy(1).await);
     assert_just_below(fixture.pttl(&keys("n").lock), TTL);
     for _ in ["the deleted lease", "its successor"] {
