@@ -106,8 +106,19 @@ impl Lease {
         self.0.is_held()
     }
 
-    /// Returns [`is_held`](Lease::is_held) for the user of a binding, whose `if (held) unlock()` never
-    /// releases a lost lease. So `false` ends the renewals of a restored key. Don't call this in a block.
+    /// Says if the end of a running block will release this lease, which is the default.
+    ///
+    /// Otherwise, a flush ends the lease for good, and a restored key is only renewed until the
+    /// holder has been told of the loss, because `if (held) unlock()` never releases. Each method
+    /// that shows a loss tells the holder, except `is_held` and `is_lost`.
+    #[doc(hidden)]
+    pub fn set_in_block(&self, is_in_block: bool) {
+        if !self.0.client.is_forked() {
+            self.0.leases.iter().for_each(|held| held.machine().is_in_block = is_in_block);
+        }
+    }
+
+    /// Returns [`is_held`](Lease::is_held) for the user of a binding, who is then told of a loss.
     #[doc(hidden)]
     pub fn report_held(&self) -> bool {
         self.0.report_held()
@@ -129,7 +140,11 @@ impl Lease {
     ///
     /// Returns zero if you don't hold the lock.
     pub fn remaining(&self) -> Duration {
-        if self.is_held() { Instant::now().until(self.0.leases.deadline()) } else { Duration::ZERO }
+        if self.report_held() {
+            Instant::now().until(self.0.leases.deadline())
+        } else {
+            Duration::ZERO
+        }
     }
 
     pub(crate) fn engine(&self) -> Result<&'static Engine> {
@@ -160,7 +175,7 @@ impl Lease {
 
     /// Waits until the lease is lost, released or detached. Cancel-safe.
     pub async fn ended(&self) -> LeaseEnd {
-        self.0.leases.ended().await
+        self.0.leases.report_end().await
     }
 
     /// Returns `Forked` if the lease was acquired in a parent process.
@@ -353,6 +368,12 @@ impl LeaseWatcher {
         self.pid == fork::id() && self.leases.find_lost().is_some()
     }
 
+    /// Returns [`is_lost`](Self::is_lost) for the user of a binding, who is then told of a loss.
+    #[doc(hidden)]
+    pub fn report_lost(&self) -> bool {
+        self.pid == fork::id() && self.leases.report_loss().is_some()
+    }
+
     /// As [`Lease::check_process`].
     #[doc(hidden)]
     pub fn check_process(&self) -> Result<()> {
@@ -361,7 +382,7 @@ impl LeaseWatcher {
 
     /// As [`Lease::ended`]. Cancel-safe.
     pub async fn ended(&self) -> LeaseEnd {
-        self.leases.ended().await
+        self.leases.report_end().await
     }
 
     /// Waits until the lease ends, and fails with the error of [`Lease::check`] if it was lost.

@@ -37,6 +37,20 @@ impl LeaseSet {
         self.0.iter().find(|held| held.loss_cause().is_some()).map(|held| &**held)
     }
 
+    /// Works like [`find_lost`](Self::find_lost), for a result that the holder gets to see.
+    pub(crate) fn report_loss(&self) -> Option<&HeldLease> {
+        let lost = self.find_lost()?;
+        self.0.iter().for_each(|held| _ = held.handle(Event::Told, Instant::now()));
+        Some(lost)
+    }
+
+    /// Works like [`ended`](Self::ended), for a result that the holder gets to see.
+    pub(crate) async fn report_end(&self) -> LeaseEnd {
+        let end = self.ended().await;
+        self.report_loss();
+        end
+    }
+
     /// Returns the error that explains the loss, if a lease was lost.
     pub(crate) fn lost_error(&self) -> Option<Error> {
         self.describe_loss(|cause| {
@@ -56,7 +70,7 @@ impl LeaseSet {
     }
 
     fn describe_loss(&self, message: impl FnOnce(&LossCause) -> String) -> Option<Error> {
-        let held = self.find_lost()?;
+        let held = self.report_loss()?;
         Some(Error::new(ErrorKind::Lost, message(held.loss_cause()?)).for_lock(&held.waiter.name))
     }
 
@@ -93,7 +107,7 @@ impl LeaseSet {
     }
 
     /// Waits until one of the leases ends. Cancel-safe.
-    pub(crate) async fn ended(&self) -> LeaseEnd {
+    async fn ended(&self) -> LeaseEnd {
         if let [held] = &*self.0 {
             return held.ended().await;
         }

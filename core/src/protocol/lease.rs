@@ -98,15 +98,17 @@ pub(crate) enum Event<'a> {
     },
     /// The server no longer has the lease.
     Revoked,
-    /// The server lacks the lease since a restart, a failover, a flush or an eviction.
+    /// The server lacks the lease since a restart, a failover or an eviction.
     Forgotten,
+    /// The server lacks the lease since a flush.
+    Flushed,
     /// A lock with several names has taken its last one, so the user's limits begin to count.
     AllTaken(Limits),
     OtherNameLost {
         is_kept: bool,
     },
-    /// The holder has seen the loss, and may never release the lease.
-    Abandoned,
+    /// The holder has been told of the loss, so it may never release the lease, except in a block.
+    Told,
     /// The client is closed by force. At the process's exit, that loss is expected.
     Closed {
         is_exit: bool,
@@ -122,7 +124,11 @@ pub(crate) enum Event<'a> {
 impl Event<'_> {
     /// Returns the event for a reply that isn't `Renewed`.
     pub(crate) fn of_loss(reply: RenewReply) -> Self {
-        if reply == RenewReply::Lost { Event::Revoked } else { Event::Forgotten }
+        match reply {
+            RenewReply::Lost => Event::Revoked,
+            RenewReply::Flushed => Event::Flushed,
+            _ => Event::Forgotten,
+        }
     }
 }
 
@@ -216,6 +222,9 @@ pub(crate) struct LeaseMachine {
     pub(crate) outlasts_outage: bool,
     /// True if renewals continue while the lease keeps its lock after a loss.
     outlasts_loss: bool,
+    /// True if the end of a running block will release the lease, as dropping Rust's guard does.
+    pub(crate) is_in_block: bool,
+    is_told: bool,
     /// True if the server has ended the grant, even after this lease's release.
     pub(crate) is_revoked: bool,
     /// True if the server probably still has a lease that is `Clearing`.
@@ -252,6 +261,8 @@ impl LeaseMachine {
             is_late: false,
             outlasts_outage: false,
             outlasts_loss: true,
+            is_in_block: true,
+            is_told: false,
             is_revoked: false,
             is_stored: false,
             reports_loss: true,
@@ -294,7 +305,11 @@ impl LeaseMachine {
     }
 
     pub(crate) fn handle(&mut self, event: Event<'_>, now: Instant) -> Step {
-        let event = self.without_stale_reply(event);
+        let event = match self.without_stale_reply(event) {
+            Event::Flushed if self.is_in_block => Event::Forgotten,
+            Event::Flushed => Event::Revoked,
+            event => event,
+        };
         let mut step =
             Step { found: self.state, cause: None, has_expired: false, report: None, action: None };
         let is_given_up = self.is_late && !self.is_renewed();
@@ -356,7 +371,7 @@ impl LeaseMachine {
                 self.outlasts_loss &= is_kept;
                 step.cause = Some(LossCause::OtherName);
             }
-            Event::Abandoned => self.outlasts_loss = false,
+            Event::Told => self.is_told = true,
             Event::Closed { is_exit } if state.has_lock() => {
                 self.reports_loss &= !is_exit || state == State::Kept;
                 step.cause = self.lose(State::Clearing, LossCause::Closed, now);
@@ -391,7 +406,7 @@ impl LeaseMachine {
             (request.purpose == Purpose::Restore, self.state == State::Kept);
         match reply {
             _ if is_restore != (is_kept && self.needs_restore) => Event::Clock,
-            Ok(RenewReply::Lost) => Event::Revoked,
+            Ok(loss @ (RenewReply::Lost | RenewReply::Flushed)) => Event::of_loss(loss),
             Ok(RenewReply::Forgotten) if self.is_late => Event::Revoked,
             Ok(RenewReply::Forgotten) if !is_restore => Event::Forgotten,
             Ok(RenewReply::Kept) if !is_kept => Event::Forgotten,
@@ -446,6 +461,7 @@ impl LeaseMachine {
     fn is_renewed(&self) -> bool {
         let needs_renewal = match self.state {
             State::Held => self.deadline.renews() || self.needs_refill,
+            _ if self.is_told && !self.is_in_block => false,
             state => state.has_lock() && self.deadline.renews() && self.outlasts_loss,
         };
         needs_renewal && !self.is_in_session

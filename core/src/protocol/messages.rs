@@ -134,6 +134,8 @@ pub(crate) enum RenewReply {
     Lost,
     /// The server lacks the lease because it has [lost data](crate::protocol::runs).
     Forgotten,
+    /// The run that had the lease has no trace of it, and hasn't evicted it.
+    Flushed,
     /// The lease stays lost, but its restored key now lasts for the ttl.
     Kept,
 }

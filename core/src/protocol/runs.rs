@@ -5,7 +5,8 @@
 //! - **Holders go first.** No client asks for a grant during the [`GRACE_PERIOD`] of a run. The server
 //!   keeps the start of that period, and a client that has used another run counts from its arrival.
 //! - **A forgotten lease is lost, but keeps its lock.** If a run lacks a lease that another run has
-//!   confirmed, or has no trace of it, the client restores the key while the holder may be working.
+//!   confirmed, the client restores the key while the holder may be working. After a flush, only a
+//!   running block gets its key back, because a test that leaves a lease must not block the next.
 //! - **So does a lease that an outage has outlasted**, if the first run that answers is in its grace period.
 //! - **A lost lease stays lost**, because a rival may have come and gone without leaving a record.
 //!
@@ -100,6 +101,8 @@ impl GrantHistory {
                 if self.is_forgotten() { RenewReply::Kept } else { reply }
             }
             _ if run.differs_from(last) => RenewReply::Forgotten,
+            // Only the names of both runs tell a flush from a restart.
+            RenewReply::Flushed if run.number == 0 || last == 0 => RenewReply::Forgotten,
             _ => reply,
         }
     }

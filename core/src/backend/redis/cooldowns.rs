@@ -6,7 +6,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use super::{MAX_BATCH_SIZE, RedisInner};
-use crate::backend::Watch;
 use crate::name::Name;
 use crate::protocol::messages::Renewal;
 use crate::protocol::owner::OwnerId;
@@ -17,8 +16,8 @@ use crate::runtime::task::spawn;
 const MAX_COOLDOWNS: usize = 1_000;
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
-/// The released leases by the end of their cooldowns, each with the probes of its server.
-type ByEnd = BTreeMap<(Instant, OwnerId), (Renewal, Watch)>;
+/// The released leases by the end of their cooldowns.
+type ByEnd = BTreeMap<(Instant, OwnerId), Renewal>;
 
 #[derive(Default)]
 pub(super) struct Cooldowns {
@@ -41,16 +40,15 @@ impl Cooldowns {
 
     /// Forgets the cooldowns of a name that this client releases by force.
     pub(super) fn forget(&self, name: &Name) {
-        self.remaining(Instant::now()).retain(|_, (lease, _)| lease.waiter.name != *name);
+        self.remaining(Instant::now()).retain(|_, lease| lease.waiter.name != *name);
     }
 }
 
 impl RedisInner {
     /// Remembers the cooldown of a released lease, which lasts for the lease's `ttl` from now.
     pub(super) fn remember_cooldown(&self, lease: Renewal) {
-        let (now, probes) = (Instant::now(), self.probe_server_of(&lease.waiter.name));
-        let key = (now.plus(lease.ttl), lease.waiter.owner);
-        self.cooldowns.remaining(now).insert(key, (lease, probes));
+        let now = Instant::now();
+        self.cooldowns.remaining(now).insert((now.plus(lease.ttl), lease.waiter.owner), lease);
     }
 
     /// Restores each cooldown whose server has a new run, in the background.
@@ -61,11 +59,11 @@ impl RedisInner {
         }
     }
 
-    async fn restore_cooldowns_until_reply(self: Arc<Self>) {
+    async fn restore_cooldowns_until_reply(mut self: Arc<Self>) {
         loop {
             self.cooldowns.is_due.store(false, Ordering::Release);
             let (now, mut by_shard) = (Instant::now(), BTreeMap::<_, Vec<_>>::new());
-            for ((end, _), (lease, _)) in &*self.cooldowns.remaining(now) {
+            for ((end, _), lease) in &*self.cooldowns.remaining(now) {
                 let lease = Renewal { ttl: now.until(*end), ..lease.clone() };
                 by_shard.entry(self.shard(&lease.waiter.name)).or_default().push(lease);
             }
@@ -80,7 +78,12 @@ impl RedisInner {
             if !are_done.contains(&false) || self.cooldowns.is_due.swap(true, Ordering::AcqRel) {
                 return;
             }
+            // A dropped client stops trying.
+            let backend = Arc::downgrade(&self);
+            drop(self);
             sleep(RETRY_DELAY).await;
+            let Some(redis) = backend.upgrade() else { return };
+            self = redis;
         }
     }
 }

@@ -286,7 +286,7 @@ impl RedisInner {
                 .ok_or_else(|| self.server.unexpected_reply_error("a renewal"))?;
             let renewed = lease.waiter.history.judge_renewal(renewed, reply.run, last);
             if let Err(RequestError::Failover(Risk::FailingOver, _)) = reply.acknowledged {
-                if renewed != RenewReply::Forgotten {
+                if !matches!(renewed, RenewReply::Forgotten | RenewReply::Flushed) {
                     return Ok(renewed);
                 }
                 // A primary may restart empty just before a replica with the lease replaces it.

@@ -1,15 +1,14 @@
 //! Notices a new [run](crate::protocol::runs) although no connection breaks, as when a host dies,
 //! a primary becomes a replica, or a proxy stays connected.
 //!
-//! A client probes each server that has a long lease or a cooldown of that client. Probes never
+//! A client probes each server that has a long lease of that client. Probes never
 //! delay a request, and a missing reply only leads to another connection, never to a loss.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
+use futures_util::future::select_all;
 use redis::{Value, cmd};
 
 use super::error::RequestError;
@@ -33,7 +32,7 @@ pub(super) struct Probes {
 
 #[derive(Default)]
 struct State {
-    /// The number of leases and cooldowns in each cluster slot. Without a cluster, all are in slot 0.
+    /// The number of leases in each cluster slot. Without a cluster, all are in slot 0.
     counts: BTreeMap<u16, usize>,
     is_running: bool,
     is_closed: bool,
@@ -104,7 +103,6 @@ impl RedisInner {
 
     /// Returns one slot of each server that needs probes. After `None`, the caller must stop.
     fn slots_to_probe(&self) -> Option<Vec<u16>> {
-        drop(self.cooldowns.remaining(Instant::now()));
         let mut state = lock(&self.probes.state);
         state.is_running = !state.is_closed && !state.counts.is_empty();
         let slots = state.counts.keys().map(|&slot| match &self.route {
@@ -182,21 +180,25 @@ impl Server {
     }
 
     /// Opens new connections while the `old` one is silent or missing. Returns once one has replied
-    /// and has taken that place. An attempt that hangs doesn't hold up the next one.
+    /// and has taken that place. At most two attempts are open, including the manager's own. The older
+    /// keeps its timeout, because DNS or TLS can be slow, and the newer is replaced, because it may hang.
     async fn replace(&self, old: Option<&Connection>, patience: Duration) {
         let read_count = || old.map(Connection::read_count);
-        let (mut attempts, mut seen) = (FuturesUnordered::new(), read_count());
+        let (mut attempts, mut seen) = (Vec::new(), read_count());
         sleep(patience).await;
         loop {
             // A connection on which replies arrive only has a backlog.
             if std::mem::replace(&mut seen, read_count()) == seen {
-                attempts.push(self.open());
+                attempts.truncate(usize::from(!self.manager.is_connecting()));
+                attempts.push(Box::pin(self.open()));
                 if let Route::Cluster(cluster) = &self.redis.route {
                     cluster.refresh_in_background();
                 }
             }
             let first_success = async {
-                while let Some(attempt) = attempts.next().await {
+                while !attempts.is_empty() {
+                    let (attempt, index, _) = select_all(&mut attempts).await;
+                    drop(attempts.remove(index));
                     if attempt.is_some() {
                         return attempt;
                     }

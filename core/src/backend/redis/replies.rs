@@ -87,6 +87,7 @@ pub(super) fn parse_renew_reply(reply: &Value) -> Option<RenewReply> {
         0 => Some(RenewReply::Lost),
         1 => Some(RenewReply::Renewed(Validity::FullTtl)),
         2 => Some(RenewReply::Forgotten),
+        3 => Some(RenewReply::Flushed),
         _ => None,
     }
 }
@@ -175,7 +176,7 @@ mod tests {
         }
         assert_eq!(parse_acquire_reply(&Value::Nil), None);
         assert_eq!(parse_release_reply(&Value::Okay), None);
-        assert_eq!(parse_renew_reply(&Value::Int(3)), None);
+        assert_eq!(parse_renew_reply(&Value::Int(4)), None);
     }
 
     #[test]

@@ -114,10 +114,11 @@ fn table(error: &Error) -> Vec<(Event<'_>, [&'static str; 5])> {
         (Event::Incident { ask_at: at(2_000) },             ["ask", "ask", "", "", ""]),
         (Event::Revoked,                                    ["Clearing", "Clearing", "Clearing", "", ""]),
         (Event::Forgotten,                                  ["Kept", "Kept", "", "", ""]),
+        (Event::Flushed,                                    ["Kept", "Kept", "", "", ""]),
         (Event::AllTaken(short),                            ["shorter", "", "", "", ""]),
         (other_name_lost(false),                            ["RunningOut", "", "", "", ""]),
         (other_name_lost(true),                             ["RunningOut", "", "", "", ""]),
-        (Event::Abandoned,                                  ["", "", "", "", ""]),
+        (Event::Told,                                       ["", "", "", "", ""]),
         (Event::Closed { is_exit: false },                  ["Clearing", "Clearing", "Clearing", "", ""]),
         (Event::Closed { is_exit: true },                   ["Clearing", "Clearing", "Clearing", "", ""]),
         (Event::Detach,                                     ["Detached", "Detached", "", "", ""]),
@@ -273,7 +274,7 @@ fn end_of_lock(limits: Limits, events: &[Event<'_>]) -> Instant {
 
 #[test]
 fn g1_a_lost_lease_is_only_renewed_while_its_holder_may_work_and_its_options_allow_it() {
-    let (forgotten, abandoned) = (Event::Forgotten, Event::Abandoned);
+    let (forgotten, abandoned) = (Event::Forgotten, Event::Told);
     let other = |is_kept| Event::OtherNameLost { is_kept };
     for (limits, events, end) in [
         (RENEWING, &[forgotten][..], 200_000),

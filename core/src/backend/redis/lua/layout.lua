@@ -13,5 +13,5 @@ local FLAG_OFFSET = '17'
 local GROUP = 'fl1:limit:'
 -- The value that takes the place of a lock before its deadline; see eviction.lua.
 local EVICTED = 'evicted, and locked until the deadline of its holder'
--- The reply to the renewal of a lease that the server may have lost with its data.
-local FORGOTTEN = 2
+-- The replies to the renewal of an evicted lease, and of one that has left no trace, as after a flush.
+local FORGOTTEN, FLUSHED = 2, 3

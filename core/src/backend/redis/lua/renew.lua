@@ -1,7 +1,7 @@
 -- Renews one lease. It never shortens the lease, and never creates the lock again.
 -- KEYS: lock, token record, and with a limit above 1 also the leases; see common.lua
 -- ARGV: 1 owner value, 2 ttl ms, 3 token
--- Returns 1 if the lease now lasts for at least a full ttl, 0 if it has ended, or FORGOTTEN if the
+-- Returns 1 if the lease now lasts for at least a full ttl, 0 if it has ended, or FLUSHED if the
 -- token record has no trace of it, as after a flush.
 -- Redis calls: usually 5, and 10 if the lease shares the lock.
 local left, flag = tonumber(ARGV[2]), 'H'
@@ -19,7 +19,7 @@ local function ended()
   end
   -- After a flush, another shared lease may have begun a new record, which counts all earlier tokens
   -- as lost. A later loss looks the same, so restore.lua looks for a tombstone.
-  return refusal() or (is_unseen or KEYS[3] and tonumber(lost) > token) and FORGOTTEN or 0
+  return refusal() or (is_unseen or KEYS[3] and tonumber(lost) > token) and FLUSHED or 0
 end
 
 if holder == ARGV[1] then
