@@ -12,6 +12,7 @@ use crate::name::Name;
 use crate::options::range::show;
 use crate::options::table::{CLIENT, TTLS};
 use crate::options::{ClientOptions, NodeLayout};
+use crate::protocol::runs::DEFAULT_GRACE_PERIOD;
 use crate::protocol::timing::PollSchedule;
 use crate::runtime::resolver::Resolver;
 use crate::runtime::system::{host_name, process_id};
@@ -194,6 +195,7 @@ impl ClientOptions {
             ("root", self.root.is_some(), &[ZooKeeper]),
             ("node_layout", self.node_layout.is_some(), &[ZooKeeper]),
             ("replicas", self.replicas.is_some_and(|n| n != Replicas::NONE), &[Redis]),
+            ("restart_grace", self.restart_grace > Some(Duration::ZERO), &[Redis]),
             ("longest_ttl", self.longest_ttl.is_some(), &[Quorum]),
             ("username", self.login.user.is_some(), servers),
             ("password", self.login.password.is_some(), servers),
@@ -228,6 +230,10 @@ impl ClientOptions {
             root: self.root.unwrap_or_else(|| "/fencelock".to_owned()),
             node_layout: self.node_layout,
             replicas: self.replicas,
+            restart_grace: match backend_kind {
+                Redis => self.restart_grace.unwrap_or(DEFAULT_GRACE_PERIOD),
+                _ => Duration::ZERO,
+            },
             password_file: anchor(self.password_file),
             tls: TlsFiles {
                 ca: anchor(self.tls.ca),
@@ -261,6 +267,8 @@ pub(crate) struct Settings {
     pub(crate) node_layout: Option<NodeLayout>,
     /// `None` acts like 0, except that `connect` may warn.
     pub(crate) replicas: Option<Replicas>,
+    /// Zero if the rules for [runs](crate::protocol::runs) don't apply.
+    pub(crate) restart_grace: Duration,
     pub(crate) password_file: Option<PathBuf>,
     pub(crate) tls: TlsFiles,
     pub(crate) sentinel: Credentials,

@@ -7,7 +7,6 @@ use super::client_inner::ClientInner;
 use super::counters::Counters;
 use super::held_lease::HeldLease;
 use super::local_queues::QueueEntry;
-use crate::config::settings::BackendKind;
 use crate::options::LockOptions;
 use crate::protocol::lease::{Event, LeaseMachine};
 use crate::protocol::messages::LockRequest;
@@ -53,7 +52,7 @@ impl ClientInner {
                 held.confirmations = from.confirmations.clone();
             }
         }
-        held.machine().outlasts_outage = self.settings.backend_kind == BackendKind::Redis;
+        held.machine().outlasts_outage = !self.settings.restart_grace.is_zero();
         held.group = options.group.clone();
         held.turn_entry = turn_entry.map(|entry| Some(entry).into());
         let held = Arc::new(held);

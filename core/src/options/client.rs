@@ -21,6 +21,7 @@ use crate::error::{Error, Result};
 /// | `root` (ZooKeeper) | `fl.root` | `/fencelock` | an absolute path, below the URL's chroot |
 /// | `node_layout` (ZooKeeper) | `fl.node_layout` | `curator` | `curator`, `kazoo`, `curator-rw`, `kazoo-rw`, `plain` |
 /// | `replicas` (Redis) | `fl.replicas` | `auto` with Sentinel and Cluster, otherwise 0 | `auto`, or 0 to 100 |
+/// | `restart_grace` (Redis) | `fl.restart_grace_ms` | 1.5 s | 0 to 5 min, the same for all clients |
 /// | `longest_ttl` (Redis quorum) | `fl.longest_ttl_ms` | 30 s | 3 s to 24 h, the same for all clients |
 /// | `username`, `password` (servers) | `fl.username`, `fl.password` | those before the host | any text of up to 32 KiB |
 /// | `password_file` (servers) | `fl.password_file` | none | a file with the password |
@@ -43,6 +44,7 @@ pub struct ClientOptions {
     pub(crate) root: Option<String>,
     pub(crate) node_layout: Option<NodeLayout>,
     pub(crate) replicas: Option<Replicas>,
+    pub(crate) restart_grace: Option<Duration>,
     pub(crate) longest_ttl: Option<Duration>,
     pub(crate) login: Credentials,
     pub(crate) password_file: Option<PathBuf>,
@@ -158,6 +160,17 @@ impl ClientOptions {
     #[must_use]
     pub fn replicas(mut self, replicas: impl Into<Replicas>) -> Self {
         self.replicas = Some(replicas.into());
+        self
+    }
+
+    /// Sets how long new locks wait after a restart or failover, so that holders can restore the
+    /// locks that Redis has forgotten. Default 1.5 s. All clients of a lock need the same value.
+    ///
+    /// A holder probes its server six times in this period. Zero turns off the wait, the probes and
+    /// the restores after a restart or flush, for tests and for servers that never lose a write.
+    #[must_use]
+    pub fn restart_grace(mut self, period: Duration) -> Self {
+        self.restart_grace = Some(period);
         self
     }
 
@@ -284,6 +297,7 @@ impl ClientOptions {
             root: self.root.or(url.root),
             node_layout: self.node_layout.or(url.node_layout),
             replicas: self.replicas.or(url.replicas),
+            restart_grace: self.restart_grace.or(url.restart_grace),
             longest_ttl: self.longest_ttl.or(url.longest_ttl),
             login: login.or(url.login.without_empty()),
             password_file: self.password_file.or(url_password_file),

@@ -25,6 +25,8 @@ const LIMITS: Counts = Counts::new(1, 1_000_000, "a whole number from 1 to 1,000
 const CLIENT_TIMEOUTS: Times = Times::millis(1, HOUR, "1 ms to 1 h");
 /// With less, a quorum's server that loses its data twice could issue the same token again.
 const LONGEST_TTLS: Times = Times::millis(3 * SECOND, DAY, "3 s to 24 h");
+/// A holder must probe within the minute after which a server needs no grace period; see `run.lua`.
+const GRACE_PERIODS: Times = Times::millis(0, 300 * SECOND, "0 to 5 min");
 const REPLICAS: Counts = Counts::new(0, 100, "auto, or 0 to 100");
 const PLACES: Texts = Texts::UpTo(MAX_PATH_BYTES);
 const LOGINS: Texts = Texts::UpTo(MAX_CREDENTIAL_BYTES);
@@ -55,6 +57,7 @@ pub const CLIENT: Table<ClientOptions> = Table(&[
     ("request_timeout", Time(CLIENT_TIMEOUTS, |o| o.request_timeout, ClientOptions::request_timeout)),
     ("lazy", Flag(ClientOptions::lazy)),
     ("replicas", CountOrAuto(REPLICAS, |o| o.replicas, ClientOptions::replicas)),
+    ("restart_grace", Time(GRACE_PERIODS, |o| o.restart_grace, ClientOptions::restart_grace)),
     ("longest_ttl", Time(LONGEST_TTLS, |o| o.longest_ttl, ClientOptions::longest_ttl)),
     ("username", Text(LOGINS, |o| text(o.login.user.as_ref()), ClientOptions::username)),
     ("password", Text(LOGINS, |o| text(o.login.password.as_ref()), ClientOptions::password)),

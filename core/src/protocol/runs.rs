@@ -2,7 +2,7 @@
 //!
 //! A *run* is one life of one primary, which ends at a restart or a promotion.
 //!
-//! - **Holders go first.** No client asks for a grant during the [`GRACE_PERIOD`] of a run. The server
+//! - **Holders go first.** No client asks for a grant during the grace period of a run. The server
 //!   keeps the start of that period, and a client that has used another run counts from its arrival.
 //! - **A forgotten lease is lost, but keeps its lock.** If a run lacks a lease that another run has
 //!   confirmed, the client restores the key while the holder may be working. After a flush, only a
@@ -20,8 +20,8 @@ use crate::protocol::instant::Instant;
 use crate::protocol::messages::{ReleaseReply, RenewReply};
 use crate::token::Token;
 
-/// The time that holders get to restore their leases. They ask four times a second.
-pub(crate) const GRACE_PERIOD: Duration = Duration::from_millis(1500);
+/// The time that holders get to restore their leases, unless the option `restart_grace` is set.
+pub(crate) const DEFAULT_GRACE_PERIOD: Duration = Duration::from_millis(1500);
 
 /// One run, as a client knows it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -34,15 +34,15 @@ pub(crate) struct Run {
 }
 
 impl Run {
-    /// Returns a run whose grace period began `age` before `now`.
-    pub(crate) fn new(number: u32, age: Duration, now: Instant) -> Self {
-        let opened_at = now.plus(GRACE_PERIOD).minus(age);
+    /// Returns a run whose `grace` period began `age` before `now`.
+    pub(crate) fn new(number: u32, grace: Duration, age: Duration, now: Instant) -> Self {
+        let opened_at = now.plus(grace).minus(age);
         Run { number, grace_end: opened_at, opened_at }
     }
 
     /// Returns this run for a client that counts the grace period from its own arrival.
-    pub(crate) fn with_full_grace(self, now: Instant) -> Self {
-        Run { grace_end: now.plus(GRACE_PERIOD), ..self }
+    pub(crate) fn with_full_grace(self, grace: Duration, now: Instant) -> Self {
+        Run { grace_end: now.plus(grace), ..self }
     }
 
     pub(crate) fn number(self) -> u32 {

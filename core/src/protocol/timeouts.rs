@@ -8,7 +8,7 @@
 //! - **A job waits for its answer**, for the time of [`job_wait`]. If all its instances gave up in a
 //!   stall, none would run it.
 //! - **A pause for safety is no outage.** After a restart or failover of Redis, the first attempt gets
-//!   [`MAX_PAUSE`] more, so that `try_acquire` still has its answer. So does a later outage.
+//!   the longest such pause more, so that `try_acquire` still has its answer. So does a later outage.
 //! - **A wait in the client is no outage.** Each reply to a call ahead starts that request timeout
 //!   again.
 //! - **A wait for room has a limit**, or the backlog of a slow server would only grow. The limit is
@@ -22,13 +22,14 @@ use crate::diagnostics::describe::HumanDuration;
 use crate::error::Error;
 use crate::protocol::contact::Contact;
 use crate::protocol::instant::Instant;
+use crate::protocol::runs::DEFAULT_GRACE_PERIOD;
 use crate::protocol::timing::RETRY_TIME;
 use crate::protocol::waiter::WaitConfig;
 
 /// The time for which a try waits for room. A healthy server needs seconds for thousands of tries.
 const MAX_TRY_WAIT: Duration = Duration::from_secs(30);
-/// The longest time for which a healthy Redis holds grants back.
-const MAX_PAUSE: Duration = Duration::from_secs(3);
+/// The longest time for which a healthy Redis holds grants back, next to its grace period.
+const MAX_PAUSE: Duration = Duration::from_millis(1500);
 /// The least time for which a job waits for its answer, however short its `min_hold` is.
 const MIN_JOB_WAIT: Duration = Duration::from_secs(5);
 
@@ -54,7 +55,8 @@ pub(crate) struct Timeouts {
     outage: Option<Outage>,
     /// The longest stall with its grace. On a saturated machine, a sum would remove the limit.
     longest_stall: Duration,
-    has_met_pause: bool,
+    /// The time that is added once the call has met a pause.
+    pause: Duration,
 }
 
 /// The failed requests since the last reply.
@@ -77,7 +79,7 @@ impl Timeouts {
             was_busy_locally: false,
             outage: None,
             longest_stall: Duration::ZERO,
-            has_met_pause: false,
+            pause: Duration::ZERO,
         }
     }
 
@@ -97,7 +99,9 @@ impl Timeouts {
         let (start, was_recovering) =
             self.outage.as_ref().map_or((now, false), |it| (it.start, it.is_recovering));
         let is_recovering = was_recovering || last_error.is_recovering();
-        self.has_met_pause |= last_error.pause().is_some();
+        if let Some(left) = last_error.pause() {
+            self.pause = self.pause.max(MAX_PAUSE + left.max(DEFAULT_GRACE_PERIOD));
+        }
         self.config.has_connected |=
             last_error.is_missing_reply() && !self.config.job_wait.is_zero();
         self.outage = Some(Outage { start, is_recovering, last_error });
@@ -143,8 +147,7 @@ impl Timeouts {
         let WaitConfig { timeout, connect_timeout, request_timeout, job_wait, .. } = self.config;
         let is_recovering = self.outage.as_ref().is_some_and(|outage| outage.is_recovering);
         let outage_start = self.unanswered_since.or(self.outage.as_ref().map(|it| it.start));
-        let pause = if self.has_met_pause { MAX_PAUSE } else { Duration::ZERO };
-        let end = match (timeout, outage_start.map(|start| start.plus(pause))) {
+        let end = match (timeout, outage_start.map(|start| start.plus(self.pause))) {
             // By default, a quorum's server recovers for the whole retry time.
             (None, Some(start)) if is_recovering => start.plus(RETRY_TIME + connect_timeout),
             (None, Some(start)) => start.plus(RETRY_TIME),
@@ -152,7 +155,7 @@ impl Timeouts {
         };
         let Some(since) = self.unanswered_since else { return end };
         let end = end.max(since.plus(job_wait));
-        let since = since.plus(pause);
+        let since = since.plus(self.pause);
         let end = end.max(since.plus(request_timeout));
         if self.config.has_connected || is_recovering {
             end

@@ -41,7 +41,17 @@ impl ServerInfo {
 impl RedisInner {
     pub(super) async fn guarantees(&self) -> Result<Vec<Guarantee>> {
         let mut all = Vec::new();
-        let gap = self.runs.fallback.is_active().then_some("Scripts can't call INFO, so clients don't see a restart or a failover, and another one can enter before a holder has restored its lock.");
+        let gap = if self.runs.grace.is_zero() {
+            Some(
+                "restart_grace is 0, so after a restart, a failover or a flush, new locks don't \
+                 wait, and holders neither probe the server nor restore their locks.",
+            )
+        } else {
+            self.runs.fallback.is_active().then_some(
+                "Scripts can't call INFO, so clients don't see a restart or a failover, and another \
+                 one can enter before a holder has restored its lock.",
+            )
+        };
         for manager in self.current_managers().await? {
             let info = self.server_info(&manager).await?;
             let fsync: Option<Vec<String>> =
@@ -231,7 +241,7 @@ fn restart_guarantee(info: &ServerInfo, fsync: Option<String>, gap: Option<&str>
         let text = if gap.is_none() {
             "A restart loses all locks acquired since the last snapshot. Their holders lose their \
              leases, but keep other fencelock clients out, unless they are paused or cut off for the \
-             first 1.5 s. Detached leases, and the cooldowns of processes that have ended, are lost."
+             grace period. Detached leases, and the cooldowns of processes that have ended, are lost."
         } else {
             "A restart loses all locks acquired since the last snapshot, so a lock can have two \
              holders for a while."

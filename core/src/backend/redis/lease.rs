@@ -2,7 +2,7 @@
 
 use std::iter::once;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use redis::{Cmd, Value};
@@ -13,13 +13,15 @@ use super::script_runner::{ReplicaWait, ScriptReply, ScriptRunner};
 use super::scripts::{self, Script};
 use super::{RedisInner, owner_value, whole_millis};
 use crate::config::replicas::Replicas;
+use crate::diagnostics::ADVICE;
+use crate::diagnostics::describe::HumanDuration;
 use crate::error::{Error, Result};
 use crate::protocol::messages::{
     AcquireMode, AcquireReply, FollowerGrants, LockRequest, Predecessor, ReleaseReply, RenewReply,
     Renewal,
 };
 use crate::protocol::replicas::{DOUBT, Risk};
-use crate::protocol::runs::{GRACE_PERIOD, Run};
+use crate::protocol::runs::Run;
 use crate::protocol::timing::{INITIAL_BACKOFF, PollSchedule, Validity};
 use crate::runtime::clock::{Instant, sleep, with_timeout};
 use crate::runtime::task::spawn;
@@ -109,10 +111,18 @@ impl RedisInner {
                 }
                 Ok(AcquireReply::Granted(token, Validity::FullTtl))
             }
-            AcquireScriptReply::Later => Err(self
-                .server
-                .unavailable("has just restarted or failed over, so its holders go first for 1.5 s")
-                .mark_pause(run.grace_left(Instant::now()))),
+            AcquireScriptReply::Later => {
+                static HAS_WARNED: AtomicBool = AtomicBool::new(false);
+                let text = format!(
+                    "has just started or failed over, so its holders go first for {} (option restart_grace)",
+                    HumanDuration(self.runs.grace)
+                );
+                let error = self.server.unavailable(&text);
+                if !HAS_WARNED.swap(true, Ordering::Relaxed) {
+                    tracing::warn!(target: ADVICE, "waiting for a grace period: {error}");
+                }
+                Err(error.mark_pause(run.grace_left(Instant::now())))
+            }
             AcquireScriptReply::NewerLayout => Err(replies::newer_layout_error()),
         }
     }
@@ -178,7 +188,7 @@ impl RedisInner {
         cooldown: Option<Duration>,
     ) -> Result<ReleaseReply> {
         let cooling = token
-            .zip(cooldown)
+            .zip(cooldown.filter(|_| !self.runs.grace.is_zero()))
             .map(|(token, ttl)| Renewal { ttl, ..Renewal::new(waiter.clone(), token) });
         let token = token.map_or(0, Token::get);
         self.observe_token(token);
@@ -207,7 +217,7 @@ impl RedisInner {
         let (is_stored, history) = (outcome == ReleaseReply::Released, &waiter.history);
         if let Some(lease) = cooling.filter(|_| is_stored || history.is_new_to(reply.run)) {
             // The grace period of the next run outlasts a short cooldown, but this run's may not.
-            if !is_stored || lease.ttl > GRACE_PERIOD {
+            if !is_stored || lease.ttl > self.runs.grace {
                 self.remember_cooldown(lease);
             }
             if is_stored {
@@ -284,16 +294,20 @@ impl RedisInner {
             let reply = reply.map_err(|error| self.translate_write_error(&error))?;
             let renewed = replies::parse_renew_reply(&reply.value)
                 .ok_or_else(|| self.server.unexpected_reply_error("a renewal"))?;
+            let is_evicted = renewed == RenewReply::Forgotten;
             let renewed = lease.waiter.history.judge_renewal(renewed, reply.run, last);
+            let is_missing = matches!(renewed, RenewReply::Forgotten | RenewReply::Flushed);
+            let may_restore = is_evicted || !self.runs.grace.is_zero();
             if let Err(RequestError::Failover(Risk::FailingOver, _)) = reply.acknowledged {
-                if !matches!(renewed, RenewReply::Forgotten | RenewReply::Flushed) {
+                if !is_missing {
                     return Ok(renewed);
                 }
                 // A primary may restart empty just before a replica with the lease replaces it.
-                if lease.waiter.history.is_new_to(reply.run) {
+                if may_restore && lease.waiter.history.is_new_to(reply.run) {
                     undecided.push(Renewal { ttl: DOUBT, ..lease.clone() });
                 }
             }
+            let renewed = if is_missing && !may_restore { RenewReply::Lost } else { renewed };
             reply.acknowledged.map(|()| renewed).map_err(|it| self.server.translate_error(&it))
         };
         let results = leases.iter().zip(last_runs).zip(replies).map(judge).collect();
@@ -331,7 +345,9 @@ impl RedisInner {
             let (mut call, slot) = self.build_call(&scripts::RESTORE, waiter, Some(tombstones));
             let run = as_cooldowns.then(|| waiter.history.confirmed_by().to_string());
             call.arg(whole_millis(*ttl).max(1)).arg(token.get()).arg(run.unwrap_or_default());
-            call.arg(is_late.then(|| whole_millis(GRACE_PERIOD).to_string()).unwrap_or_default());
+            call.arg(
+                is_late.then(|| whole_millis(self.runs.grace).to_string()).unwrap_or_default(),
+            );
             self.add_to_batch(&mut batch, call, slot);
         }
         self.send_all(self.runner(&scripts::RESTORE, None), &batch).await

@@ -17,10 +17,12 @@ use super::transport::manager::ConnectionManager;
 use super::{RedisInner, Route, scripts};
 use crate::backend::Watch;
 use crate::name::Name;
+use crate::protocol::timing::WATCH_DELAY;
 use crate::runtime::clock::{Instant, sleep, with_timeout};
 use crate::runtime::task::{OwnedTask, spawn};
 
-const INTERVAL: Duration = Duration::from_millis(250);
+const PROBES_PER_GRACE_PERIOD: u32 = 6;
+const MIN_INTERVAL: Duration = Duration::from_millis(50);
 /// The silence after which the client also asks on a new connection. A slow server gets twice the
 /// time that its last reply took.
 const MIN_PATIENCE: Duration = Duration::from_millis(500);
@@ -82,7 +84,7 @@ async fn assign_servers(backend: Weak<RedisInner>) {
             }
         }
         drop(redis);
-        sleep(INTERVAL).await;
+        sleep(WATCH_DELAY).await;
     }
 }
 
@@ -130,7 +132,10 @@ struct Server {
 
 impl Server {
     async fn probe_forever(self) {
+        let interval = (self.redis.runs.grace / PROBES_PER_GRACE_PERIOD).max(MIN_INTERVAL);
         let mut patience = MIN_PATIENCE;
+        // The lease has already had this age when its watch began.
+        sleep(interval.saturating_sub(WATCH_DELAY)).await;
         loop {
             let began = Instant::now();
             let is_needed = !lock(&self.redis.probes.state).counts.is_empty();
@@ -138,7 +143,7 @@ impl Server {
                 true => MIN_PATIENCE.max(began.until(Instant::now()) * 2),
                 false => MIN_PATIENCE,
             };
-            sleep(Instant::now().until(began.plus(INTERVAL))).await;
+            sleep(Instant::now().until(began.plus(interval))).await;
         }
     }
 
@@ -203,7 +208,7 @@ impl Server {
                         return attempt;
                     }
                 }
-                sleep(INTERVAL).await;
+                sleep(MIN_PATIENCE / 2).await;
                 None
             };
             if let Some(Some(new)) = with_timeout(patience * 3 / 2, first_success).await {

@@ -49,6 +49,7 @@ pub(super) struct Primary {
     pub(super) run: Run,
     /// The server's first answer, if it names its run.
     pub(super) answer: Option<Answer>,
+    has_checks: bool,
     /// The ids that servers have shown during this run; see `lua/view.lua`.
     ids: Mutex<VecDeque<String>>,
     /// True unless the server's newest answer says that deadlines are needless.
@@ -74,7 +75,7 @@ impl Primary {
     }
 
     pub(super) fn add_id(&self, id: &str) {
-        if self.answer.is_some() && !id.is_empty() && !self.has_id(id) {
+        if self.has_checks && !id.is_empty() && !self.has_id(id) {
             self.ids().push_front(id.to_owned());
             self.ids().truncate(MAX_IDS);
         }
@@ -140,15 +141,21 @@ pub(super) struct Runs {
     known: Mutex<BTreeMap<String, Arc<Primary>>>,
     /// Empty for the servers of a quorum, which has its own wait after a restart.
     pub(super) backend: Weak<RedisInner>,
+    /// The option `restart_grace`. With zero, a client stores, checks and looks for no run.
+    pub(super) grace: Duration,
     pub(super) events: Arc<dyn EventSink>,
     /// Active once a server hasn't named its run, until all do.
     pub(super) fallback: Fallback,
 }
 
 impl Runs {
-    pub(super) fn new(backend: Weak<RedisInner>, events: Arc<dyn EventSink>) -> Self {
+    pub(super) fn new(
+        backend: Weak<RedisInner>,
+        grace: Duration,
+        events: Arc<dyn EventSink>,
+    ) -> Self {
         let fallback = Fallback::new("INFO", Protection::Restart, events.clone());
-        Runs { known: Mutex::default(), backend, events, fallback }
+        Runs { known: Mutex::default(), backend, grace, events, fallback }
     }
 
     /// Returns the call that asks the server of `key` for its run, and stores nothing.
@@ -159,7 +166,7 @@ impl Runs {
     /// Returns the command that asks a server for its run, and stores the start if it's the first.
     pub(super) fn question(&self, run_key: &str, is_handshake: bool) -> Cmd {
         let mode = match is_handshake || self.known().is_empty() {
-            _ if self.is_for_quorum() => "read",
+            _ if self.grace.is_zero() => "read",
             true => "first",
             false => "later",
         };
@@ -179,7 +186,7 @@ impl Runs {
         answer: Option<Answer>,
         is_handshake: bool,
     ) -> Result<Arc<Primary>, RequestError> {
-        if answer.is_none() && !self.is_for_quorum() && self.fallback.begin() {
+        if answer.is_none() && !self.grace.is_zero() && self.fallback.begin() {
             tracing::warn!(
                 target: ADVICE,
                 "scripts cannot call INFO, so a lock can have two holders after a restart; allow this user INFO"
@@ -189,24 +196,24 @@ impl Runs {
             answer.as_ref().map_or_else(|| connection.address().to_string(), |it| it.name.clone());
         let mut known = self.known();
         let (number, is_new) = (known.len() as u32 + 1, !known.contains_key(&id));
+        let (grace, now) = (self.grace, Instant::now());
         let run = match &answer {
             None => Run::default(),
             Some(answer) if is_new && answer.lacks_replicas => {
                 return Err(RequestError::TooFewReplicas);
             }
             Some(answer @ Answer { spare_key: None, .. }) if is_handshake || known.is_empty() => {
-                Run::new(number, answer.age, Instant::now())
+                Run::new(number, grace, answer.age, now)
             }
             // The address may have moved to a server that has run for long. A spare key has no start.
-            Some(answer) => {
-                Run::new(number, answer.age, Instant::now()).with_full_grace(Instant::now())
-            }
+            Some(answer) => Run::new(number, grace, answer.age, now).with_full_grace(grace, now),
         };
         let needs_deadlines =
             !self.is_for_quorum() && answer.as_ref().is_none_or(|it| it.needs_deadlines);
         let new_primary = || {
             answer.iter().for_each(remember_start);
-            Arc::new(Primary { run, answer: answer.clone(), ..Primary::default() })
+            let has_checks = answer.is_some() && !grace.is_zero();
+            Arc::new(Primary { run, answer: answer.clone(), has_checks, ..Primary::default() })
         };
         let primary = known.entry(id).or_insert_with(new_primary).clone();
         drop(known);
@@ -322,7 +329,9 @@ impl RedisInner {
 /// period at its next acquire.
 async fn search(backend: Weak<RedisInner>, key: &[u8]) {
     let end = Instant::now().plus(SEARCH_TIME);
-    while let Some(redis) = backend.upgrade().filter(|_| Instant::now() < end) {
+    while let Some(redis) =
+        backend.upgrade().filter(|it| Instant::now() < end && !it.runs.grace.is_zero())
+    {
         let runner = redis.runner(&scripts::RUN, None);
         let question = Runs::plain_question(key);
         match with_timeout(redis.request_timeout, redis.send(runner, &question, slot(key))).await {

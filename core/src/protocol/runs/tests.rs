@@ -10,7 +10,7 @@ fn at(millis: u64) -> Instant {
 }
 
 fn run(number: u32) -> Run {
-    Run::new(number, Duration::ZERO, at(0))
+    Run::new(number, DEFAULT_GRACE_PERIOD, Duration::ZERO, at(0))
 }
 
 fn granted_by(run: Run) -> GrantHistory {
@@ -33,8 +33,11 @@ fn g1_a_renewal_from_before_a_restore_does_not_end_the_restored_lease() {
 
 #[test]
 fn g1_the_grace_period_counts_from_the_start_of_its_run() {
-    let left =
-        |age, now| Run::new(1, Duration::from_millis(age), at(0)).grace_left(at(now)).as_millis();
+    let left = |age, now| {
+        Run::new(1, DEFAULT_GRACE_PERIOD, Duration::from_millis(age), at(0))
+            .grace_left(at(now))
+            .as_millis()
+    };
     assert_eq!(
         [left(0, 500), left(0, 1_500), left(400, 100), left(60_000, 0)],
         [1_000, 0, 1_000, 0]
@@ -108,8 +111,9 @@ fn g1_a_retry_waits_for_the_first_write_of_the_same_grant_on_the_same_run() {
 fn g6_a_repeated_release_hides_no_overlap_if_the_first_came_before_the_new_run_s_first_grant() {
     use ReleaseReply::*;
     // The run is 500 ms old when the client finds it at 2 s.
-    let new = Run::new(2, Duration::from_millis(500), at(2_000)).with_full_grace(at(2_000));
-    assert_eq!(new.grace_left(at(2_000)), GRACE_PERIOD);
+    let new = Run::new(2, DEFAULT_GRACE_PERIOD, Duration::from_millis(500), at(2_000))
+        .with_full_grace(DEFAULT_GRACE_PERIOD, at(2_000));
+    assert_eq!(new.grace_left(at(2_000)), DEFAULT_GRACE_PERIOD);
     for (first, sent, expected) in
         [(Released, 2_999, Superseded), (Released, 3_000, Unknown), (Lost, 0, Unknown)]
     {
