@@ -22,14 +22,13 @@ use crate::diagnostics::describe::HumanDuration;
 use crate::error::Error;
 use crate::protocol::contact::Contact;
 use crate::protocol::instant::Instant;
-use crate::protocol::runs::DEFAULT_GRACE_PERIOD;
 use crate::protocol::timing::RETRY_TIME;
 use crate::protocol::waiter::WaitConfig;
 
 /// The time for which a try waits for room. A healthy server needs seconds for thousands of tries.
 const MAX_TRY_WAIT: Duration = Duration::from_secs(30);
-/// The longest time for which a healthy Redis holds grants back, next to its grace period.
-const MAX_PAUSE: Duration = Duration::from_millis(1500);
+/// The longest time for which a healthy Redis holds grants back, unless its grace period is longer.
+const MAX_PAUSE: Duration = Duration::from_secs(3);
 /// The least time for which a job waits for its answer, however short its `min_hold` is.
 const MIN_JOB_WAIT: Duration = Duration::from_secs(5);
 
@@ -100,7 +99,7 @@ impl Timeouts {
             self.outage.as_ref().map_or((now, false), |it| (it.start, it.is_recovering));
         let is_recovering = was_recovering || last_error.is_recovering();
         if let Some(left) = last_error.pause() {
-            self.pause = self.pause.max(MAX_PAUSE + left.max(DEFAULT_GRACE_PERIOD));
+            self.pause = self.pause.max(MAX_PAUSE).max(left);
         }
         self.config.has_connected |=
             last_error.is_missing_reply() && !self.config.job_wait.is_zero();

@@ -65,7 +65,7 @@ impl RedisInner {
             let (now, mut by_shard) = (Instant::now(), BTreeMap::<_, Vec<_>>::new());
             for ((end, _), lease) in &*self.cooldowns.remaining(now) {
                 let lease = Renewal { ttl: now.until(*end), ..lease.clone() };
-                by_shard.entry(self.shard(&lease.waiter.name)).or_default().push(lease);
+                by_shard.entry(self.shard(self.slot(&lease.waiter.name))).or_default().push(lease);
             }
             let batches = by_shard.values().flat_map(|leases| leases.chunks(MAX_BATCH_SIZE));
             let send = async |batch| {

@@ -1,25 +1,25 @@
 //! Notices a new [run](crate::protocol::runs) although no connection breaks, as when a host dies,
 //! a primary becomes a replica, or a proxy stays connected.
 //!
-//! A client probes each server that has a long lease of that client. Probes never
-//! delay a request, and a missing reply only leads to another connection, never to a loss.
+//! A client probes each server that has a long lease of that client. Probes never delay a request,
+//! and a missing reply only leads to another connection, never to a loss.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::select_all;
 use redis::{Value, cmd};
+use tokio::sync::Notify;
 
 use super::error::RequestError;
 use super::transport::connection::Connection;
 use super::transport::manager::ConnectionManager;
 use super::{RedisInner, Route, scripts};
-use crate::backend::Watch;
 use crate::name::Name;
 use crate::protocol::timing::WATCH_DELAY;
 use crate::runtime::clock::{Instant, sleep, with_timeout};
-use crate::runtime::task::{OwnedTask, spawn};
+use crate::runtime::task::OwnedTask;
 
 const PROBES_PER_GRACE_PERIOD: u32 = 6;
 const MIN_INTERVAL: Duration = Duration::from_millis(50);
@@ -29,53 +29,33 @@ const MIN_PATIENCE: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
 pub(super) struct Probes {
-    state: Arc<Mutex<State>>,
-}
-
-#[derive(Default)]
-struct State {
-    /// The number of leases in each cluster slot. Without a cluster, all are in slot 0.
-    counts: BTreeMap<u16, usize>,
-    is_running: bool,
-    is_closed: bool,
-}
-
-/// Counts for the probes of a slot until it is dropped.
-struct Counted(Arc<Mutex<State>>, u16);
-
-impl Drop for Counted {
-    fn drop(&mut self) {
-        let mut state = lock(&self.0);
-        match state.counts.get_mut(&self.1) {
-            Some(count @ 2..) => *count -= 1,
-            _ => _ = state.counts.remove(&self.1),
-        }
-    }
-}
-
-fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
+    /// A mark for each cluster slot, which its leases share. Without a cluster, all are in slot 0.
+    marks: Mutex<BTreeMap<u16, Arc<()>>>,
+    added: Notify,
 }
 
 impl Probes {
-    pub(super) fn close(&self) {
-        lock(&self.state).is_closed = true;
+    /// Returns the marks of the slots that have a lease.
+    fn marks(&self) -> MutexGuard<'_, BTreeMap<u16, Arc<()>>> {
+        let mut marks = self.marks.lock().unwrap_or_else(PoisonError::into_inner);
+        marks.retain(|_, mark| Arc::strong_count(mark) > 1);
+        marks
     }
 }
 
-/// Keeps one task for each server that needs probes, until none does.
-async fn assign_servers(backend: Weak<RedisInner>) {
+/// Keeps one task for each server that needs probes. Without such a server, this sets no timer.
+pub(super) async fn run(redis: Arc<RedisInner>) {
     let mut tasks: Vec<(ConnectionManager, u16, OwnedTask)> = Vec::new();
-    while let Some(redis) = backend.upgrade()
-        && let Some(slots) = redis.slots_to_probe()
-    {
+    loop {
+        let slots = Vec::from_iter(redis.probes.marks().keys().copied());
+        let slots = BTreeMap::from_iter(slots.into_iter().map(|slot| (redis.shard(slot), slot)));
         let is_assigned = |manager: &ConnectionManager, slot| {
             redis.known_manager(slot).is_some_and(|it| it.shares_connection_with(manager))
         };
         tasks.retain(|(manager, own, _)| {
-            is_assigned(manager, *own) && slots.iter().any(|slot| is_assigned(manager, *slot))
+            is_assigned(manager, *own) && slots.values().any(|slot| is_assigned(manager, *slot))
         });
-        for slot in slots {
+        for &slot in slots.values() {
             if !tasks.iter().any(|(manager, ..)| is_assigned(manager, slot))
                 && let Some(manager) = redis.known_manager(slot)
             {
@@ -83,36 +63,20 @@ async fn assign_servers(backend: Weak<RedisInner>) {
                 tasks.push((manager, slot, OwnedTask::spawn(server.probe_forever())));
             }
         }
-        drop(redis);
-        sleep(WATCH_DELAY).await;
+        match slots.is_empty() {
+            true => redis.probes.added.notified().await,
+            false => sleep(WATCH_DELAY).await,
+        }
     }
 }
 
 impl RedisInner {
-    /// Probes the server of this name until the result is dropped.
-    pub(super) fn probe_server_of(&self, name: &Name) -> Watch {
-        let slot = match self.route {
-            Route::Single(_) => 0,
-            Route::Cluster(_) => self.prefix.keys(name).slot,
-        };
-        let mut state = lock(&self.probes.state);
-        *state.counts.entry(slot).or_default() += 1;
-        if !std::mem::replace(&mut state.is_running, true) {
-            spawn(assign_servers(self.runs.backend.clone()));
-        }
-        Box::new(Counted(self.probes.state.clone(), slot))
-    }
-
-    /// Returns one slot of each server that needs probes. After `None`, the caller must stop.
-    fn slots_to_probe(&self) -> Option<Vec<u16>> {
-        let mut state = lock(&self.probes.state);
-        state.is_running = !state.is_closed && !state.counts.is_empty();
-        let slots = state.counts.keys().map(|&slot| match &self.route {
-            Route::Single(_) => (0, slot),
-            Route::Cluster(cluster) => (cluster.shard(slot), slot),
-        });
-        let slots = BTreeMap::from_iter(slots);
-        state.is_running.then(|| slots.into_values().collect())
+    /// Probes the server of this name until the result is dropped, unless `restart_grace` is 0.
+    pub(super) fn probe_server_of(&self, name: &Name) -> Option<Arc<()>> {
+        let slot = (!self.runs.grace.is_zero()).then(|| self.slot(name))?;
+        let mut marks = self.probes.marks.lock().unwrap_or_else(PoisonError::into_inner);
+        self.probes.added.notify_one();
+        Some(marks.entry(slot).or_default().clone())
     }
 
     fn known_manager(&self, slot: u16) -> Option<ConnectionManager> {
@@ -138,7 +102,7 @@ impl Server {
         sleep(interval.saturating_sub(WATCH_DELAY)).await;
         loop {
             let began = Instant::now();
-            let is_needed = !lock(&self.redis.probes.state).counts.is_empty();
+            let is_needed = !self.redis.probes.marks().is_empty();
             patience = match is_needed && self.probe(patience).await.is_some() {
                 true => MIN_PATIENCE.max(began.until(Instant::now()) * 2),
                 false => MIN_PATIENCE,
@@ -171,8 +135,14 @@ impl Server {
             return Ok(connection.send_probe(&cmd("PING")).await.map(drop)?);
         };
         let mut probe = scripts::RUN.call(1);
-        probe.arg(known.spare_key.as_ref().unwrap_or(&key)).arg("probe").arg(primary.view(false));
-        if connection.send_probe(&probe).await? == Value::Int(1) {
+        let checks_policy = primary.is_policy_check_due();
+        probe.arg(known.spare_key.as_ref().unwrap_or(&key)).arg("probe");
+        if connection.send_probe(probe.arg(primary.view(false, checks_policy))).await?
+            == Value::Int(1)
+        {
+            if checks_policy {
+                primary.postpone_policy_check();
+            }
             return Ok(());
         }
         // A replica's reply to this question ends the connection.

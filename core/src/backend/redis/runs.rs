@@ -86,12 +86,9 @@ impl Primary {
     }
 
     /// Returns the argument that `lua/view.lua` compares with the server.
-    pub(super) fn view(&self, is_in_grace: bool) -> String {
+    pub(super) fn view(&self, is_in_grace: bool, checks_policy: bool) -> String {
         let mut view = String::from(if is_in_grace { "grace " } else { "" });
-        if self.answer.is_some()
-            && self.next_policy_check.load(Ordering::Relaxed) <= Instant::now().as_nanos()
-        {
-            self.postpone_policy_check();
+        if checks_policy {
             view.push_str(if self.needs_deadlines() { "deadlines:1 " } else { "deadlines:0 " });
         }
         for (index, id) in self.ids().iter().enumerate() {
@@ -100,7 +97,13 @@ impl Primary {
         view
     }
 
-    fn postpone_policy_check(&self) {
+    pub(super) fn is_policy_check_due(&self) -> bool {
+        let due = self.next_policy_check.load(Ordering::Relaxed);
+        self.answer.is_some() && due <= Instant::now().as_nanos()
+    }
+
+    /// Records that the server has confirmed its eviction policy.
+    pub(super) fn postpone_policy_check(&self) {
         self.next_policy_check
             .store(Instant::now().plus(POLICY_INTERVAL).as_nanos(), Ordering::Relaxed);
     }

@@ -140,17 +140,24 @@ impl<'a> ScriptRunner<'a> {
         });
         let with_source = needs_source.then(|| self.script.to_eval_with_source(call));
         let (mut runner, run, is_in_grace) = (*self, primary.run, primary.is_in_grace());
-        let call = self.adapt(with_source.as_ref().unwrap_or(call), &primary, is_in_grace);
+        let checks_policy = self.checks_policy(&primary);
+        let call = with_source.as_ref().unwrap_or(call);
+        let call = self.adapt(call, &primary, is_in_grace, checks_policy);
         if is_in_grace {
             runner.followers = &[];
         }
         let is_alone = !asking && self.replica_wait.is_none() && runner.followers.is_empty();
-        if is_alone && !matches!(manager.endpoint(), Endpoint::Primary(_)) {
+        let reply = if is_alone && !matches!(manager.endpoint(), Endpoint::Primary(_)) {
             let value = manager.send_on(&connection, &call).await?;
-            return Ok(ScriptReply { value, followers: Vec::new(), acknowledged: Ok(()), run });
+            ScriptReply { value, followers: Vec::new(), acknowledged: Ok(()), run }
+        } else {
+            // Boxed, so that the future of a call without replicas stays small.
+            Box::pin(runner.run_pipeline(&manager, &connection, &primary, call, asking)).await?
+        };
+        if checks_policy {
+            primary.postpone_policy_check();
         }
-        // Boxed, so that the future of a call without replicas stays small.
-        Box::pin(runner.run_pipeline(&manager, &connection, &primary, call, asking)).await
+        Ok(reply)
     }
 
     async fn run_pipeline(
@@ -164,7 +171,7 @@ impl<'a> ScriptRunner<'a> {
         let (started, slot) = (Instant::now(), self.is_cluster().then(|| slot(first_key(&call))));
         let mut commands = pipeline(call, asking);
         for call in self.followers {
-            commands.add_command(self.adapt(call, primary, false));
+            commands.add_command(self.adapt(call, primary, false, false));
         }
         let mut attempt = None;
         match self.replica_wait {
@@ -267,10 +274,12 @@ impl<'a> ScriptRunner<'a> {
         };
         let (mut adapted, is_in_grace) =
             (Pipeline::with_capacity(calls.len() + 1), primary.is_in_grace());
+        let checks_policy = self.checks_policy(&primary);
         // A new run lacks the script, and would reject the whole batch.
         let loading = is_in_grace.then(|| self.script.to_eval_with_source(first));
         for call in loading.iter().chain(calls.cmd_iter().skip(is_in_grace.into())) {
-            adapted.add_command(self.adapt(call, &primary, is_in_grace));
+            let call = self.adapt(call, &primary, is_in_grace, checks_policy && adapted.is_empty());
+            adapted.add_command(call);
         }
         let holder = self.holder.filter(|_| self.is(&scripts::RENEW));
         let tracked = holder.and_then(|redis| redis.tracked.find(&connection));
@@ -295,6 +304,9 @@ impl<'a> ScriptRunner<'a> {
             }
             _ => (send(&adapted).await?, Ok(())),
         };
+        if checks_policy && matches!(results.first(), Some(Ok(_))) {
+            primary.postpone_policy_check();
+        }
         let reply = |value| ScriptReply {
             value,
             followers: Vec::new(),
@@ -305,7 +317,7 @@ impl<'a> ScriptRunner<'a> {
     }
 
     /// Adds the facts about this primary to a call.
-    fn adapt(&self, call: &Cmd, primary: &Primary, is_in_grace: bool) -> Cmd {
+    fn adapt(&self, call: &Cmd, primary: &Primary, is_in_grace: bool, checks_policy: bool) -> Cmd {
         let with_deadlines = || {
             let key = self.holder?.prefix.deadlines_key(slot(first_key(call)));
             self.script.with_deadlines.as_ref()?.to_call_with_key(call, &key)
@@ -316,8 +328,14 @@ impl<'a> ScriptRunner<'a> {
             let start = primary.answer.as_ref().map_or(0, |answer| answer.start);
             call.arg(primary.run.number()).arg(start);
         }
-        call.arg(self.script.with_deadlines.is_some().then(|| primary.view(is_in_grace)));
+        if self.script.with_deadlines.is_some() {
+            call.arg(primary.view(is_in_grace, checks_policy));
+        }
         call
+    }
+
+    fn checks_policy(&self, primary: &Primary) -> bool {
+        self.script.with_deadlines.is_some() && primary.is_policy_check_due()
     }
 
     fn is(&self, script: &Script) -> bool {

@@ -261,6 +261,7 @@ fn send(lease: &mut LeaseMachine, now: u64) -> Request {
 /// Lets the server keep a lease after these events, and returns the time at which its lock ends.
 fn end_of_lock(limits: Limits, events: &[Event<'_>]) -> Instant {
     let mut lease = machine(owner(1), limits, false, 0, 0);
+    lease.is_in_block = false;
     events.iter().for_each(|event| _ = lease.handle(*event, at(1_000)));
     while lease.state().has_lock() && lease.due < at(200_000) {
         let now = lease.due;
@@ -288,6 +289,63 @@ fn g1_a_lost_lease_is_only_renewed_while_its_holder_may_work_and_its_options_all
         (RENEWING, &[other(false), forgotten], DEADLINE),
     ] {
         assert_eq!(end_of_lock(limits, events), at(end), "{limits:?} {events:?}");
+    }
+}
+
+#[test]
+fn g1_only_a_block_keeps_its_key_after_a_flush_or_after_it_was_told() {
+    for (is_in_block, after_flush, request) in [(true, Kept, "renew"), (false, Clearing, "")] {
+        let (mut flushed, mut told) = (lease_in(Held), lease_in(RunningOut));
+        (flushed.is_in_block, told.is_in_block) = (is_in_block, is_in_block);
+        flushed.handle(Event::Flushed, at(2_000));
+        assert_eq!(flushed.state(), after_flush);
+        told.outlasts_loss = true;
+        told.handle(Event::Told, at(2_000));
+        assert_eq!(effects(&mut told, Event::Timer, 10_000), request);
+    }
+}
+
+/// Returns a lease on Redis whose outage has lasted for this long, and its next request.
+fn after_outage(limits: Limits, millis: u64) -> (LeaseMachine, Option<(Request, Renewal)>) {
+    let mut lease = machine(owner(1), limits, false, 0, 0);
+    lease.outlasts_outage = true;
+    while lease.state().has_lock() {
+        let now = lease.due;
+        if let Some(Action::Send(request, renewal)) = lease.handle(Event::Timer, now).action
+            && now >= at(millis)
+        {
+            return (lease, Some((request, renewal)));
+        }
+    }
+    (lease, None)
+}
+
+#[test]
+fn g1_the_first_reply_after_a_long_outage_decides_if_the_key_returns() {
+    for (reply, state) in
+        [(RenewReply::Kept, Kept), (RenewReply::Forgotten, Clearing), (RenewReply::Lost, Clearing)]
+    {
+        let (mut lease, next) = after_outage(RENEWING, 100_000);
+        let (request, renewal) = next.unwrap();
+        assert!(request.purpose == Purpose::Restore && renewal.is_late && lease.state().is_lost());
+        assert_eq!(renewal.ttl, ms(30_000));
+        lease.handle(Event::Reply(request, Ok(reply)), request.sent);
+        assert_eq!(lease.state(), state, "{reply:?}");
+    }
+}
+
+#[test]
+fn g4_a_late_lease_stops_asking_at_its_limits_and_once_a_holder_outside_a_block_was_told() {
+    for limits in
+        [Limits { renew: false, ..RENEWING }, Limits { max_hold: Some(ms(70_000)), ..RENEWING }]
+    {
+        assert_eq!(after_outage(limits, 70_000).0.state(), Clearing, "{limits:?}");
+    }
+    for (is_in_block, state) in [(true, Kept), (false, Clearing)] {
+        let mut lease = after_outage(RENEWING, 40_000).0;
+        lease.is_in_block = is_in_block;
+        [Event::Told, Event::Timer].into_iter().for_each(|it| _ = lease.handle(it, at(43_000)));
+        assert_eq!(lease.state(), state);
     }
 }
 

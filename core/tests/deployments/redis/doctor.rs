@@ -37,6 +37,12 @@ async fn a_failover_is_a_risk_unless_locks_wait_for_replicas() {
     assert_eq!(risks(&pair.url()).await, ["restart", "failover"]);
     assert_eq!(risks(&format!("{}?fl.replicas=1", pair.url())).await, ["restart"]);
     let sentinel = tokio::task::block_in_place(|| RedisSentinel::start(1));
+    sentinel.set_option("down-after-milliseconds", "15001");
+    let client = Client::connect(&sentinel.url()).await.unwrap();
+    let failover = client.guarantees().await.unwrap().remove(2);
+    assert_eq!(failover.safety, Safety::Risk);
+    assert!(failover.text.contains("down-after-milliseconds"), "{failover:?}");
+    sentinel.set_option("down-after-milliseconds", "15000");
     assert_eq!(risks(&sentinel.url()).await, ["restart"]);
     for too_few_or_many in ["?fl.replicas=0", "?fl.replicas=2"] {
         let client = Client::connect(&format!("{}{too_few_or_many}", sentinel.url())).await;

@@ -133,8 +133,9 @@ async fn gaining_info_is_no_restart_and_protects_a_held_lease_from_an_eviction()
     assert_eq!((unprotected(&client), client.stats()[0].paused_time), (vec![], ms(0)));
     held.check().unwrap();
 
-    // The scripts can't tell an eviction from a DEL.
-    server.query::<()>(&["DEL", "fencelock:held"]);
+    server.query::<()>(&["CONFIG", "SET", "maxmemory", "1"]);
+    while server.query(&["EXISTS", "fencelock:held"]) {}
+    server.query::<()>(&["CONFIG", "SET", "maxmemory", "1gb"]);
     let rival = spawn_rival(&server.url(), "held").await;
     sleep(PAST_GRACE).await;
     assert!(!rival.is_finished(), "the lock had two holders");

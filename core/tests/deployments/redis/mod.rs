@@ -5,6 +5,8 @@ mod data_loss;
 mod doctor;
 mod failovers;
 mod frozen_at_connect;
+mod grace_option;
+mod long_outages;
 mod managed;
 mod missing_commands;
 mod probes;
@@ -17,5 +19,6 @@ mod restores;
 mod sentinel;
 mod sentinel_discovery;
 mod sentinel_exit;
+mod server_ids;
 #[cfg(feature = "aws-lc-rs")]
 mod tls;

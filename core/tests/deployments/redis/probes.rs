@@ -5,22 +5,24 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::{io, thread};
 
-use fencelock::Client;
+use fencelock::{Client, LockOptions};
 use fencelock_testkit::proxy::{Direction, Fault, Proxy};
 use fencelock_testkit::redis::{RedisServer, calls};
 use futures_util::future::join_all;
 use tokio::time::sleep;
 
 use super::restarts::{LONG_TTL, PAST_GRACE, check_that_holders_go_first, spawn_rival};
-use crate::common::{lock, ms};
+use crate::common::{lock, ms, wait_until};
 
-/// Starts a proxy that keeps its clients, and connects again when the server has closed a connection.
-fn start_sticky_proxy(server: u16) -> String {
+/// Starts a proxy that keeps its clients, and sends each request to the server that `route` names for it.
+pub(super) fn start_sticky_proxy(route: impl Fn(&[u8]) -> u16 + Clone + Send + 'static) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("redis://{}/", listener.local_addr().unwrap());
     let serve = move |mut client: TcpStream| -> io::Result<()> {
         client.set_nodelay(true)?;
-        while client.peek(&mut [0])? > 0 {
+        let mut buffer = vec![0; 65_536];
+        while let count @ 1.. = client.peek(&mut buffer)? {
+            let server = route(&buffer[..count]);
             let Ok(mut upstream) = TcpStream::connect(("127.0.0.1", server)) else {
                 thread::sleep(ms(10));
                 continue;
@@ -33,8 +35,10 @@ fn start_sticky_proxy(server: u16) -> String {
                 drop(io::copy(&mut replies, &mut to_client));
                 closed.store(true, Ordering::SeqCst);
             });
-            let mut buffer = [0; 65_536];
-            while client.peek(&mut buffer)? > 0 && !is_closed.load(Ordering::SeqCst) {
+            while let count @ 1.. = client.peek(&mut buffer)?
+                && !is_closed.load(Ordering::SeqCst)
+                && route(&buffer[..count]) == server
+            {
                 let count = io::Read::read(&mut client, &mut buffer)?;
                 io::Write::write_all(&mut upstream, &buffer[..count])?;
             }
@@ -42,7 +46,10 @@ fn start_sticky_proxy(server: u16) -> String {
         Ok(())
     };
     thread::spawn(move || {
-        listener.incoming().flatten().for_each(|it| drop(thread::spawn(move || serve(it))))
+        for client in listener.incoming().flatten() {
+            let serve = serve.clone();
+            thread::spawn(move || serve(client));
+        }
     });
     url
 }
@@ -79,7 +86,8 @@ async fn g1_attempts_to_connect_that_hang_give_no_second_holder() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn g1_a_restart_behind_a_proxy_that_stays_connected_gives_no_second_holder() {
     let mut server = RedisServer::start();
-    check_that_holders_go_first(&start_sticky_proxy(server.port()), async || {
+    let port = server.port();
+    check_that_holders_go_first(&start_sticky_proxy(move |_| port), async || {
         sleep(ms(500)).await;
         server.restart();
     })
@@ -87,7 +95,7 @@ async fn g1_a_restart_behind_a_proxy_that_stays_connected_gives_no_second_holder
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_holder_sends_four_pings_a_second_however_many_leases_it_has_and_none_after_the_last() {
+async fn a_holder_sends_four_probes_a_second_however_many_leases_it_has_and_none_after_the_last() {
     let server = RedisServer::start();
     let client = Client::connect(&server.url()).await.unwrap();
     let acquire = async |n: u32| lock(&client, &n.to_string(), LONG_TTL).acquire().await.unwrap();
@@ -100,8 +108,8 @@ async fn a_holder_sends_four_pings_a_second_however_many_leases_it_has_and_none_
         let pings = calls(&mut connection, &["ping"]).await.unwrap();
         (pings, calls(&mut connection, &["eval", "evalsha"]).await.unwrap())
     };
-    let (pings, scripts) = count().await;
-    assert!((5..=9).contains(&pings) && scripts == 0, "{pings} and {scripts}");
+    let (pings, probes) = count().await;
+    assert!((5..=9).contains(&probes) && pings == 0, "{probes} and {pings}");
     drop(leases);
     assert_eq!(count().await, (0, 0));
 }
@@ -119,4 +127,46 @@ async fn a_slow_server_loses_no_lease_to_the_probes_and_gets_few_connections() {
     sleep(ms(12_000)).await;
     assert!(network.accepted() <= accepted + 2, "{}", network.accepted() - accepted);
     lease.release().await.unwrap();
+}
+
+/// Returns the number of connections to a server, apart from the one that asks.
+fn connections(server: &RedisServer) -> usize {
+    server.query::<String>(&["CLIENT", "LIST"]).lines().count() - 1
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cooldown_gets_no_probes_and_keeps_no_dropped_client_connected() {
+    let server = RedisServer::start();
+    let client = Client::connect(&server.url()).await.unwrap();
+    let job = client.lock_with("a", LockOptions::new().min_hold(LONG_TTL)).unwrap();
+    let lease = job.acquire().await.unwrap();
+    sleep(ms(700)).await;
+    lease.release().await.unwrap();
+    sleep(ms(500)).await;
+    server.query::<()>(&["CONFIG", "RESETSTAT"]);
+    sleep(ms(1_000)).await;
+    let commands = ["ping", "eval", "evalsha"];
+    assert_eq!(calls(&mut server.connection().await.unwrap(), &commands).await.unwrap(), 0);
+    drop((lease, job, client));
+    wait_until("the disconnect", || async { connections(&server) == 0 }).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_holder_keeps_two_attempts_to_connect_open_in_a_stall() {
+    let (server, dark) = (RedisServer::start(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let network = Proxy::to(server.port());
+    let client = Client::connect(&network.redis_url()).await.unwrap();
+    let _lease = lock(&client, "a", LONG_TTL).acquire().await.unwrap();
+    sleep(ms(1_000)).await;
+    network.redirect(dark.local_addr().unwrap().port());
+    server.freeze();
+    sleep(ms(4_000)).await;
+    dark.set_nonblocking(true).unwrap();
+    let is_open = |mut attempt: TcpStream| {
+        attempt.set_read_timeout(Some(ms(10))).unwrap();
+        io::copy(&mut attempt, &mut io::sink()).is_err()
+    };
+    let attempts = Vec::from_iter(dark.incoming().map_while(Result::ok).map(is_open));
+    assert!(attempts.len() >= 4 && attempts[0], "{attempts:?}");
+    assert!(attempts.iter().filter(|is_open| **is_open).count() <= 2, "{attempts:?}");
 }

@@ -222,6 +222,7 @@ async fn g4_a_holder_that_may_never_release_frees_its_name_within_a_ttl_of_seein
     let mut server = RedisServer::start();
     let client = Client::connect(&server.url()).await.unwrap();
     let lease = lock(&client, "a", ms(6_000)).acquire().await.unwrap();
+    lease.set_in_block(false);
     let (earliest, rival) = (Instant::now() + ms(5_700), spawn_rival(&server.url(), "a").await);
     server.restart();
     wait_until("the loss", || async { !lease.report_held() }).await;

@@ -8,6 +8,7 @@ use fencelock_testkit::redis::{RedisCluster, RedisPair, RedisServer};
 use futures_util::future::join_all;
 use tokio::time::sleep;
 
+use super::probes::start_sticky_proxy;
 use super::restarts::{LONG_TTL, PAST_GRACE, check_that_holders_go_first, spawn_rival};
 use crate::common::{expect_soon, is_taken, lock, ms, wait_until};
 
@@ -158,7 +159,6 @@ async fn g1_a_live_client_restores_its_cooldowns_in_a_new_run_but_not_after_a_fl
         job.acquire().await.unwrap().release().await.unwrap();
     }
     assert!(client.force_release(&names[0]).await.unwrap());
-    network.pause_connections();
     server.restart();
     assert!(is_taken(lock(&rival, &names[998], LONG_TTL).try_acquire().await));
     let locks = rival.list().await.unwrap();
@@ -189,13 +189,47 @@ async fn g1_a_full_cache_with_a_volatile_policy_gives_no_second_holder() {
     let lease = lock(&client, "a", ms(2_000)).acquire().await.unwrap();
     let (rival, began) = (spawn_rival(&server.url(), "a").await, Instant::now());
     let (mut cache, page) = (server.blocking_connection(), "x".repeat(4_000));
-    for number in (0..).take_while(|_| began.elapsed() < ms(7_000)) {
+    // A busy machine needs longer to fill the cache.
+    for number in (0..).take_while(|number| *number < 3_000 || began.elapsed() < ms(7_000)) {
         redis::cmd("SETEX").arg(number).arg(3_600).arg(&page).exec(&mut cache).unwrap();
         sleep(ms(1)).await;
     }
-    assert!(lease.is_lost() && !rival.is_finished());
+    assert!(lease.is_lost(), "the lock wasn't evicted");
+    assert!(!rival.is_finished(), "the lock had two holders");
     lease.release().await.unwrap_err();
     let released = Instant::now();
     assert!(expect_soon("the rival", rival).await.unwrap().is_held());
     assert!(released.elapsed() < ms(1_000));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g1_a_cooldown_returns_when_its_client_next_meets_a_run_that_was_hidden() {
+    let mut server = RedisServer::start();
+    let port = server.port();
+    let client = connect(&start_sticky_proxy(move |_| port)).await;
+    let job = client.lock_with("a", LockOptions::new().min_hold(LONG_TTL)).unwrap();
+    job.acquire().await.unwrap().release().await.unwrap();
+    server.restart();
+    assert!(is_taken(job.try_acquire().await));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g4_outside_a_block_a_flush_ends_a_lease_but_a_hidden_restart_does_not() {
+    let mut server = RedisServer::start();
+    let port = server.port();
+    let url = start_sticky_proxy(move |_| port);
+    // The holder's own renewal meets the new run long before a probe does.
+    let client = connect(&format!("{url}?fl.restart_grace_ms=60000")).await;
+    for is_flush in [true, false] {
+        let lease = lock(&client, "a", LONG_TTL).acquire().await.unwrap();
+        lease.set_in_block(false);
+        if is_flush {
+            server.query(&["FLUSHDB"])
+        } else {
+            server.restart()
+        }
+        assert_eq!(lease.renew().await.unwrap_err().kind(), ErrorKind::Lost);
+        sleep(ms(1_000)).await;
+        assert_eq!(server.query::<bool>(&["EXISTS", "fencelock:a"]), !is_flush);
+    }
 }

@@ -7,7 +7,7 @@
 --   {'later'} if there may be room during a grace period, or
 --   {'queued', ms until there may be room, a number below all later tokens, 1 if first in the
 --    queue, 1 if the holder is foreign}
--- Redis calls: free 5, queued 9, poll 8, claim 5.
+-- Redis calls: free 6, queued 10, poll 9, claim 6.
 local caller, ttl, mode, limit = ARGV[1], tonumber(ARGV[3]), ARGV[4], tonumber(ARGV[6]) or 1
 local attempt = {owner = caller, ttl = ttl, highest_seen = tonumber(ARGV[5])}
 local min_limit = parse_min_limit(holder)

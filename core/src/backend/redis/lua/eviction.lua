@@ -33,7 +33,8 @@ local deadline = tonumber(redis.call('ZSCORE', DEADLINES, KEYS[1])) or 0
 local is_missing = deadline > 0
   and (not before or is_group(before) and leases_key and redis.call('EXISTS', leases_key) == 0)
 local until_deadline = is_missing and deadline - clock_ms() or 0
-if until_deadline > 0 and has_evicted() then
+-- A new run doesn't know if the previous one has evicted keys.
+if until_deadline > 0 and (IN_GRACE_PERIOD or has_evicted()) then
   -- DEL comes first, because a server that is out of memory still allows it.
   redis.call('DEL', KEYS[1])
   redis.call('SET', KEYS[1], EVICTED, 'PX', until_deadline)

@@ -172,3 +172,58 @@ async fn g6_an_evicted_lock_is_shown_and_a_forced_release_ends_it_for_good() {
         assert!(!fixture.is_busy(1).await);
     }
 }
+
+#[tokio::test]
+#[ignore = "needs a server: make test-core"]
+async fn g1_a_rival_s_request_never_changes_a_deadline() {
+    for limit in [1, 2] {
+        let mut fixture = Fixture::evicting().await;
+        fixture.lease(limit).await;
+        let key = fixture.all_keys().into_iter().find(|key| key.contains(":d:{")).unwrap();
+        let () = fixture.command(&["ZADD", &key, "9000000000000", &keys("n").lock]);
+        let (rival, next) = (fixture.client().await, waiter("n", TTL));
+        expect_queued(rival.acquire(&next, AcquireMode::Enqueue).await.unwrap());
+        rival.release(&next, None, true).await.unwrap();
+        assert!(!rival.force_release_lease(&next.name, Token::new(1).unwrap()).await.unwrap());
+        let deadline: f64 = fixture.command(&["ZSCORE", &key, &keys("n").lock]);
+        assert_eq!(deadline, 9e12);
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs a server: make test-core"]
+async fn g4_a_foreign_lock_gets_no_deadline_from_a_forced_release_that_misses_it() {
+    let mut fixture = Fixture::evicting().await;
+    let () = fixture.command(&["SET", &keys("n").lock, "1", "PX", "30000"]);
+    let name = Name::new("n").unwrap();
+    assert!(!fixture.redis.force_release_lease(&name, Token::new(1).unwrap()).await.unwrap());
+    assert_eq!(fixture.deadlines(), [""; 0]);
+}
+
+#[tokio::test]
+#[ignore = "needs a server: make test-core"]
+async fn g1_a_user_without_info_keeps_deadlines_and_leaves_the_acl_log_empty() {
+    let server = RedisServer::start();
+    let () = server.query(&["ACL", "SETUSER", "default", "-info"]);
+    let mut fixture = Fixture::on(server).await;
+    let lease = fixture.lease(1).await;
+    fixture.renew_until_reply(&lease).await;
+    assert_eq!(fixture.deadlines().len(), 2);
+    fixture.end(&lease).await;
+    assert_eq!(fixture.deadlines(), [""; 0]);
+    assert_eq!(fixture.command::<Vec<redis::Value>>(&["ACL", "LOG"]), []);
+}
+
+#[tokio::test]
+#[ignore = "slow: make test-core"]
+async fn g1_idle_clients_follow_a_new_policy_from_their_next_request_slow() {
+    let mut fixture = Fixture::new().await;
+    let rival = fixture.client().await;
+    let () = fixture.command(&["CONFIG", "SET", "maxmemory", "100mb"]);
+    let () = fixture.command(&["CONFIG", "SET", "maxmemory-policy", "volatile-lru"]);
+    tokio::time::sleep(ms(1_100)).await;
+    fixture.lease(1).await;
+    fixture.evict(&[&keys("n").lock]);
+    let reply = rival.acquire(&waiter("n", TTL), AcquireMode::Try).await.unwrap();
+    assert_eq!(reply, AcquireReply::Busy);
+}

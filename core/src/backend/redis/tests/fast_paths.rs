@@ -216,13 +216,15 @@ fn g3_g7_g8_the_fast_paths_reply_and_store_as_the_general_code_does_slow() {
 }
 
 impl Fixture {
-    /// Returns the number of commands that scripts have run since the last call.
+    /// Returns the number of commands that scripts have run since the last call. INFO has its own
+    /// test, because its count depends on the time.
     fn take_command_count(&mut self) -> u64 {
         let stats: String = self.command(&["INFO", "commandstats"]);
         let () = self.command(&["CONFIG", "RESETSTAT"]);
         let calls = |line: &str| {
             let (name, fields) = line.strip_prefix("cmdstat_")?.split_once(":calls=")?;
-            let is_outside = ["eval", "config", "ping"].iter().any(|it| name.starts_with(it));
+            let is_outside =
+                ["eval", "config", "ping", "info"].iter().any(|it| name.starts_with(it));
             fields.split(',').next()?.parse::<u64>().ok().filter(|_| !is_outside)
         };
         stats.lines().filter_map(calls).sum()
@@ -266,6 +268,20 @@ async fn a_lock_without_waiters_needs_few_commands() {
         let failed_try = fixture.count_failed_try(1).await;
         assert_eq!([acquire, failed_try, fixture.count_release(lease).await], expected, "{limit}");
     }
+}
+
+#[tokio::test]
+#[ignore = "needs a server: make test-core"]
+async fn a_free_lock_reads_the_server_s_id_once_and_its_policy_once_a_second() {
+    let (mut fixture, began) = (Fixture::warmed_up().await, Instant::now());
+    fixture.take_command_count();
+    for _ in 0..100 {
+        let (holder, token) = fixture.hold(TTL).await;
+        fixture.redis.release(&holder, Some(token), false).await.unwrap();
+    }
+    let mut connection = fixture.server.connection().await.unwrap();
+    let count = fencelock_testkit::redis::calls(&mut connection, &["info"]).await.unwrap();
+    assert!((100..=101 + began.elapsed().as_secs()).contains(&count), "{count}");
 }
 
 #[tokio::test]

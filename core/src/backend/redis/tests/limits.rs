@@ -223,13 +223,14 @@ async fn g6_a_forced_release_ends_all_leases_that_exist() {
 #[tokio::test]
 #[ignore = "needs a server: make test-core"]
 async fn g1_a_permit_that_is_forced_in_the_grace_period_is_not_handed_over() {
-    let fixture = Fixture::new().await;
+    let mut fixture = Fixture::new().await;
     let [(_, token), (other, _)] = [fixture.hold_limited(2).await, fixture.hold_limited(2).await];
     fixture.queue_limited(2).await;
     let (mut call, _) = fixture.redis.inner.build_force_release(&other.name, b"");
     call.arg(token.get()).arg("grace");
-    let reply = fixture.redis.inner.run(&scripts::FORCE_RELEASE, &call, 0).await;
-    assert_eq!(reply.unwrap(), redis::Value::Int(1));
+    assert!(
+        scripts::FORCE_RELEASE.to_eval_with_source(&call).query::<bool>(&mut fixture.raw).unwrap()
+    );
     assert_eq!(fixture.holders().await, owners(&[&other]));
 }
 

@@ -131,13 +131,13 @@ async fn g6_a_replica_that_has_never_seen_a_lease_reports_no_loss() {
 
 #[tokio::test]
 #[ignore = "needs a server: make test-core"]
-async fn g1_a_flush_counts_as_forgetting_for_each_reader_even_if_a_new_one_comes_first() {
+async fn g1_each_reader_sees_a_flush_even_if_a_new_one_comes_first() {
     let mut fixture = Fixture::new().await;
     let leases = [fixture.lease(4).await, fixture.lease(4).await];
     let () = fixture.command(&["FLUSHALL"]);
     fixture.lease(4).await;
     for lease in leases.iter().rev() {
-        assert_eq!(fixture.renew_until_reply(lease).await, RenewReply::Forgotten);
+        assert_eq!(fixture.renew_until_reply(lease).await, RenewReply::Flushed);
         assert_eq!(fixture.restore(lease).await, RenewReply::Kept);
     }
     assert_eq!(fixture.redis.inspect(&leases[0].waiter.name).await.unwrap().holders.len(), 3);
