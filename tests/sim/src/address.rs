@@ -27,39 +27,49 @@ pub(crate) fn point_at(server: usize) -> String {
     format!("redis://s{INDEX}/")
 }
 
-/// Starts a proxy whose connections outlive the primary's run. Returns its URL.
+/// Starts a proxy whose connections outlive the primary's run, and follow a failover. Returns its URL.
 ///
-/// The proxy shows in one of two ways: it has another port than Redis, or it rejects `CLIENT`.
+/// The proxy may reject `CLIENT`. Otherwise, a client can't tell it from a server.
 pub(crate) fn open_proxy(world: &Rc<World>) -> String {
-    let (world, has_own_port) = (world.clone(), chance(0.5));
+    let (world, allows_client) = (world.clone(), chance(0.5));
     let accept =
-        move |socket| drop(Process::default().spawn(relay(world.clone(), socket, has_own_port)));
+        move |socket| drop(Process::default().spawn(relay(world.clone(), socket, allows_client)));
     network::listen(INDEX, Rc::new(accept));
-    format!("redis://s{INDEX}:{}/", if has_own_port { 7000 } else { 6379 })
+    format!("redis://s{INDEX}/")
 }
 
 /// Passes the requests of one connection on. While the primary is away, it holds them back, or fails
 /// them in its own words.
 async fn relay(world: Rc<World>, mut socket: Socket, allows_client: bool) {
     let (mut buffer, mut replicated_at) = (Vec::new(), Time::ZERO);
-    let (primary, is_patient) = (world.servers().primary, chance(0.5));
+    let (primary, is_patient) = (|| world.servers().primary, chance(0.5));
+    let is_running = || primary_is_running(&world);
     while socket.read_buf(&mut buffer).await.is_ok_and(|count| count > 0) {
         while let Some(request) = Frame::take_request(&mut buffer) {
             let reply = match request[0].as_str() {
                 "PING" => Frame::Status("PONG".into()),
                 "CLIENT" if !allows_client => Frame::Error("ERR unknown command 'CLIENT'".into()),
-                _ if !is_patient && !world.servers().nodes[primary].is_running() => {
-                    Frame::Error("ERR Connection refused".into())
-                }
+                _ if !is_patient && !is_running() => Frame::Error("ERR Connection refused".into()),
                 _ => {
-                    while !world.servers().nodes[primary].is_running() {
+                    while !is_running() {
                         sleep(RETRY_INTERVAL).await;
                     }
-                    servers::reply(&world, primary, &request, &socket.outgoing, &mut replicated_at)
-                        .await
+                    servers::reply(
+                        &world,
+                        primary(),
+                        &request,
+                        &socket.outgoing,
+                        &mut replicated_at,
+                    )
+                    .await
                 }
             };
             socket.outgoing.send(reply.encode());
         }
     }
+}
+
+fn primary_is_running(world: &World) -> bool {
+    let servers = world.servers();
+    servers.nodes[servers.primary].is_running()
 }

@@ -39,7 +39,7 @@ pub(crate) struct Servers {
     /// `replicas=auto` may stop waiting for it. It is zero for a server without a replica.
     pub(crate) grants_replicated_at: BTreeMap<String, Time>,
     pub(crate) request_count: u64,
-    pub(crate) ping_count: u64,
+    pub(crate) probe_count: u64,
     pub(crate) script_count: u64,
 }
 
@@ -147,7 +147,7 @@ impl Servers {
             epoch: 0,
             grants_replicated_at: BTreeMap::new(),
             request_count: 0,
-            ping_count: 0,
+            probe_count: 0,
             script_count: 0,
         };
         if plan.topology == Topology::Sentinel {
@@ -170,6 +170,8 @@ impl Servers {
     /// Makes the other server a replica with all data of the primary.
     pub(crate) fn attach_replica(&mut self) {
         self.nodes[1 - self.primary].redis.is_replica = true;
+        self.nodes[1 - self.primary].redis.replication_id =
+            self.nodes[self.primary].redis.replication_id;
         self.nodes[1 - self.primary].redis.data = self.nodes[self.primary].redis.data.clone();
         self.replication = Some(Replication { acknowledged: self.offset, ..Default::default() });
         self.replica_lost_at = None;
@@ -188,6 +190,7 @@ impl Servers {
         self.epoch += 1;
         let redis = &mut self.nodes[self.primary].redis;
         (redis.is_replica, redis.previous_replication_id) = (false, self.epoch);
+        redis.replication_id = self.epoch << 32;
     }
 
     /// Makes a sentinel name the current primary.
@@ -348,8 +351,9 @@ fn execute(
 ) -> Frame {
     let mut servers = world.servers();
     servers.request_count += 1;
-    servers.ping_count += u64::from(request[0] == "PING");
-    servers.script_count += u64::from(request[0].starts_with("EVAL"));
+    let is_probe = request.get(4).is_some_and(|mode| mode == "probe");
+    servers.probe_count += u64::from(is_probe);
+    servers.script_count += u64::from(request[0].starts_with("EVAL") && !is_probe);
     let node = &mut servers.nodes[index];
     let text = |text: &str| Frame::Text(text.into());
     match request[0].as_str() {

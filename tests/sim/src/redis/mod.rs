@@ -43,6 +43,8 @@ pub struct Redis {
     may_evict: bool,
     pub(crate) evicted_keys: usize,
     run_id: u64,
+    /// Changes at each restart and promotion, and when a first replica connects.
+    pub(crate) replication_id: u64,
     /// The replication id from before a promotion, or 0.
     pub(crate) previous_replication_id: u64,
     pub(crate) started_at: i64,
@@ -64,7 +66,16 @@ impl Redis {
     /// Returns the next run of this server, with the same data, role and settings.
     pub(crate) fn restarted(&self, run_id: u64, now: i64) -> Self {
         let (data, is_replica, may_evict) = (self.data.clone(), self.is_replica, self.may_evict);
-        Redis { data, is_replica, may_evict, run_id, started_at: now, ..Redis::default() }
+        let (replication_id, started_at) = (run_id, now);
+        Redis {
+            data,
+            is_replica,
+            may_evict,
+            run_id,
+            replication_id,
+            started_at,
+            ..Redis::default()
+        }
     }
 
     /// Sets the clock, and removes the keys that have expired.
@@ -101,12 +112,13 @@ impl Redis {
             if self.may_evict { (1 << 30, "volatile-lru") } else { (0, "noeviction") };
         format!(
             "# Server\r\nredis_version:7.0.0\r\nredis_mode:standalone\r\nrun_id:{:040x}\r\n\
-             tcp_port:6379\r\nuptime_in_seconds:{uptime}\r\nmaxmemory:{memory}\r\n\
+             uptime_in_seconds:{uptime}\r\nmaxmemory:{memory}\r\n\
              maxmemory_policy:{policy}\r\nevicted_keys:{}\r\nrole:{}\r\n\
-             master_replid2:{:040x}\r\n{}",
+             master_replid:{:040x}\r\nmaster_replid2:{:040x}\r\n{}",
             self.run_id,
             self.evicted_keys,
             if self.is_replica { "slave" } else { "master" },
+            self.replication_id,
             self.previous_replication_id,
             flushes.unwrap_or_default(),
         )

@@ -12,7 +12,7 @@ use crate::outages::GRACE_PERIOD;
 use crate::tracking::Hints;
 
 /// A deleted lock is free at once, even if its holder asks the server before a rival does. After a
-/// flush, the holder restores its key.
+/// flush, only a block restores its key.
 pub(super) async fn deletion(world: &Rc<World>, holder: &Program, rival: &Program) {
     let (primary, name) = (world.servers().primary, NAMES[0]);
     let options = LockOptions::new().renew(chance(0.5));
@@ -23,7 +23,9 @@ pub(super) async fn deletion(world: &Rc<World>, holder: &Program, rival: &Progra
         restart(world, primary_data(world), up_to(SECOND), Duration::ZERO).await;
         sleep(notice(world) + GRACE_PERIOD).await;
     }
-    let (mut data, is_flush) = (primary_data(world), chance(0.5));
+    let (mut data, is_flush, is_in_block) = (primary_data(world), chance(0.5), chance(0.5));
+    holder.process.enter(|| lease.set_in_block(is_in_block));
+    let has_evicted = world.servers().nodes[primary].redis.evicted_keys > 0;
     if !is_flush {
         data.remove(&*format!("fencelock:{name}"));
     } else {
@@ -40,12 +42,12 @@ pub(super) async fn deletion(world: &Rc<World>, holder: &Program, rival: &Progra
     }
     sleep(notice(world)).await;
     assert!(holder.process.enter(|| lease.is_lost()), "late loss: the holder didn't ask again");
-    if is_flush {
+    if is_flush && is_in_block {
         let is_free = rival.run(async |client| is_free(&client, name).await).await;
         assert!(!is_free, "second holder: a rival entered after the holder had seen a flush");
         return holder.drop_lease(lease).await;
     }
-    if world.plan.may_evict {
+    if has_evicted && !is_flush {
         // A deletion looks like an eviction, so the lock may stay until its deadline.
         holder.drop_lease(lease).await;
         let has_entered = rival.enters_within(TTL + SECOND, LockOptions::new()).await;

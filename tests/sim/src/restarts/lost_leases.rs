@@ -64,11 +64,18 @@ pub(super) async fn run(world: &Rc<World>, event: Event, holder: &Program, rival
 
     let before_grant = primary_data(world);
     let lag = pick(&[SECOND / 2, SECOND * 2, SECOND * 8]);
-    let is_failover = matches!(event, Event::LaggingReplica | Event::EarlyAddress);
+    let is_failover = matches!(
+        event,
+        Event::LaggingReplica
+            | Event::EarlyAddress
+            | Event::FailoverBehindProxy
+            | Event::DemotedPrimary
+    );
     if is_failover {
         stall_replica(world, lag);
     }
     let lease = Rc::new(holder.run(async |client| acquire(&client, names, options).await).await);
+    lease.set_in_block(reaction != Abandons);
     let deadline = || now() + holder.process.enter(|| lease.remaining());
     let (first_deadline, mut after_grant) = (deadline(), primary_data(world));
     if chance(0.5) {
@@ -119,7 +126,9 @@ pub(super) async fn run(world: &Rc<World>, event: Event, holder: &Program, rival
     if event == Event::SilentRestart {
         network::with_link(holder.process, old, |link| link.silence());
     }
-    servers::stop(world, old);
+    if event != Event::DemotedPrimary {
+        servers::stop(world, old);
+    }
     // The reply to a renewal may still be on its way.
     sleep(world.plan.round_trip).await;
     let old_deadline = deadline();
@@ -131,7 +140,7 @@ pub(super) async fn run(world: &Rc<World>, event: Event, holder: &Program, rival
         let is_awaited = plan.waits_for_replica || plan.has_auto_replicas && lag < DOUBT;
         assert!(is_kept || !is_awaited, "replication: a replica that lags by {lag:?} lost a grant");
     }
-    if is_failover {
+    if is_failover && event != Event::DemotedPrimary {
         world.servers().attach_replica();
         servers::start(world, old);
     }
@@ -148,6 +157,11 @@ pub(super) async fn run(world: &Rc<World>, event: Event, holder: &Program, rival
     assert!(!is_lost || !is_kept, "false loss: the lease has survived {event:?}");
     let has_moved = is_kept && deadline().abs_diff(first_deadline) > Duration::from_micros(5);
     assert!(holding != NoWatchdog || !has_moved, "deadline: {event:?} moved it without a renewal");
+
+    if event == Event::DemotedPrimary {
+        // The old primary has kept its data so far, so no hint has reached the holder.
+        world.servers().attach_replica();
+    }
 
     let told = now();
     if reaction == Abandons {
@@ -179,8 +193,12 @@ pub(super) async fn run(world: &Rc<World>, event: Event, holder: &Program, rival
     }
     let ((), (began, entered)) = join(stop, entry).await;
     let due = free_at.max(began).max(returned + notice + GRACE_PERIOD);
-    // Behind a proxy, an idle rival only finds the new run with its next request.
-    let due = due + GRACE_PERIOD * (event == Event::RestartBehindProxy).into();
+    // If no connection ends, an idle rival only finds the new run with its next request.
+    let is_hidden = matches!(
+        event,
+        Event::RestartBehindProxy | Event::FailoverBehindProxy | Event::DemotedPrimary
+    );
+    let due = due + GRACE_PERIOD * is_hidden.into();
     let limit = due + TRY_INTERVAL + prompt;
     assert!(
         entered <= limit,
@@ -209,6 +227,28 @@ async fn lose_data(world: &Rc<World>, event: Event, holder: Process, snapshots: 
             sleep(downtime * 4).await;
             world.servers().promote_replica();
             announce_primary(world);
+        }
+        Event::FailoverBehindProxy => {
+            sleep(downtime).await;
+            world.servers().promote_replica();
+            let scripts = world.servers().nodes[old].redis.scripts.clone();
+            world.servers().nodes[1 - old].redis.scripts.extend(scripts);
+            announce_primary(world);
+        }
+        Event::DemotedPrimary => {
+            world.servers().promote_replica();
+            world.servers().nodes[old].redis.is_replica = true;
+            address::point_at(1 - old);
+            announce_primary(world);
+        }
+        Event::RestartBehindProxy => {
+            // Another client may already have loaded the scripts.
+            let scripts = world.servers().nodes[old].redis.scripts.clone();
+            restart(world, Data::new(), downtime, Duration::ZERO).await;
+            world.servers().nodes[old]
+                .redis
+                .scripts
+                .extend(scripts.into_iter().filter(|_| chance(0.7)));
         }
         Event::HangingConnect => {
             let downtime = downtime * 3;

@@ -2,7 +2,8 @@
 //!
 //! - No second holder enters before the first was told.
 //! - No rival enters while that holder works, or before its old deadline if it has no renewals.
-//! - Neither promise keeps a lock that its holder has released, or that an operator has deleted.
+//! - A holder that still works keeps rivals out after an outage beyond its deadline too.
+//! - No promise keeps a lock that its holder has released, or that an operator has deleted.
 //!
 //! These checks accept no [`Excuse`](crate::Excuse), so only the storms cut a holder off.
 
@@ -23,6 +24,7 @@ use crate::{address, servers, workload};
 
 mod deletions;
 mod failovers;
+mod long_outages;
 mod lost_leases;
 mod snapshots;
 mod turnover;
@@ -53,6 +55,14 @@ pub(crate) enum Event {
     HangingConnect,
     /// A proxy keeps all connections open, and replies to `PING` itself.
     RestartBehindProxy,
+    /// Such a proxy switches to a replica that lags, and that has all scripts.
+    FailoverBehindProxy,
+    /// An address moves to a replica that lags. The old primary keeps its connections as a replica.
+    DemotedPrimary,
+    /// The primary gets another replication id, although its run continues.
+    FirstReplica,
+    /// An outage outlasts the holder's deadline, and ends with a restart or a failover.
+    LongOutage,
     /// An address moves to a replica that lags, which is promoted seconds later.
     EarlyAddress,
     /// A lease of an old primary is restored on a new one, where the lock has a holder.
@@ -85,7 +95,9 @@ impl Event {
         use Event::*;
         let mut events = vec![EmptyRestart, OlderSnapshot, SlowRestart, Deletion, ForcedRelease];
         events.extend([SilentRestart, HangingConnect, SnapshotOfGroup, RestartInCooldown]);
+        events.extend([FirstReplica, LongOutage]);
         if world.plan.topology == Topology::Sentinel {
+            events.extend([FailoverBehindProxy, DemotedPrimary]);
             events.extend([LaggingReplica, EarlyAddress, StaleLease, ExitInFailover]);
         } else {
             events.push(RestartBehindProxy);
@@ -100,8 +112,10 @@ impl Event {
     /// Opens the address that this event needs, and returns the settings of its clients.
     fn open_address(self, world: &Rc<World>) -> Settings {
         let url = match self {
-            Event::RestartBehindProxy => address::open_proxy(world),
-            Event::EarlyAddress | Event::StaleLease => address::point_at(world.servers().primary),
+            Event::RestartBehindProxy | Event::FailoverBehindProxy => address::open_proxy(world),
+            Event::EarlyAddress | Event::StaleLease | Event::DemotedPrimary => {
+                address::point_at(world.servers().primary)
+            }
             _ => return (world.plan.url(), workload::client_options(world)),
         };
         (url, ClientOptions::new())
@@ -122,6 +136,8 @@ pub(crate) async fn run(world: &Rc<World>) {
             Event::ReplicaRestart => turnover::replica_restart(world, [&holder, &rival]).await,
             Event::ExitInFailover => turnover::exit_in_failover(world, &rival).await,
             Event::StaleLease => failovers::stale_lease(world, &holder).await,
+            Event::FirstReplica => turnover::first_replica(world, &holder, &rival).await,
+            Event::LongOutage => long_outages::run(world, &holder, &rival).await,
             Event::Deletion => deletions::deletion(world, &holder, &rival).await,
             Event::ForcedRelease => deletions::forced_release(world, &holder, &rival).await,
             Event::Eviction => deletions::eviction(world, &holder, &rival).await,

@@ -78,3 +78,17 @@ pub(super) async fn exit_in_failover(world: &Rc<World>, rival: &Program) {
     let has_entered = rival.enters_within(notice(world) + GRACE_PERIOD + DOUBT, LockOptions::new());
     assert!(has_entered.await, "lost release: an exit during a failover has left its lock");
 }
+
+/// A first replica changes the primary's replication id, which costs neither a pause nor a lease.
+pub(super) async fn first_replica(world: &Rc<World>, holder: &Program, rival: &Program) {
+    let lease = holder.acquire(NAMES[1], LockOptions::new()).await;
+    rival.enters_within(TTL, LockOptions::new()).await;
+    sleep(DOUBT + up_to(SECOND)).await;
+    let primary = world.servers().primary;
+    world.servers().nodes[primary].redis.replication_id += 1 << 24;
+    let has_entered = rival.enters_within(world.plan.prompt(), LockOptions::new()).await;
+    assert!(has_entered, "pause: a first replica has stopped the grants");
+    sleep(notice(world)).await;
+    let release = holder.run(async move |_| lease.release().await).await;
+    release.unwrap_or_else(|error| panic!("false loss: after a first replica: {error}"));
+}
