@@ -29,6 +29,8 @@ GRACE_PERIOD = 1.5
 SENTINEL_MARGIN = GRACE_PERIOD + 1
 # The seconds that Redisson gets after an outage, in place of a standstill for its whole ttl.
 REDISSON_DELAY = 3
+# The seconds of a block that outlasts Sentinel's default failover.
+LONG_BLOCK = 45
 HEADER = """\
 | Fault | Outage | Lock | Overlapping blocks | Lost leases | Failed calls | Longest standstill |
 |---|--:|---|--:|--:|--:|--:|"""
@@ -62,6 +64,12 @@ def slow_down(request: str, run: KitRun) -> None:
 
 def kill_with_quick_sentinels(run: KitRun) -> None:
     run.servers.request("set down-after-milliseconds 5000")
+    kill_leader(run)
+
+
+def kill_under_long_blocks(run: KitRun) -> None:
+    for worker in run.workers:
+        worker.send(f"extra {LONG_BLOCK}")
     kill_leader(run)
 
 
@@ -158,6 +166,12 @@ class Row(NamedTuple):
 ROWS = [
     *(Row(backend, "a stall of 7 s", "single", stall) for backend in PEERS),
     Row("Redis", "a Sentinel failover after the default 30 s", "replicated", kill_leader),
+    Row(
+        "Redis",
+        f"that failover under blocks of {LONG_BLOCK} s",
+        "replicated",
+        kill_under_long_blocks,
+    ),
     Row("Redis", "a Sentinel failover after 5 s", "replicated", kill_with_quick_sentinels),
     Row("MongoDB", "an election, the primary is killed", "replicated", kill_leader),
     Row("MongoDB", "the primary is cut off, five runs", "replicated", isolate_leader, runs=5),
@@ -186,6 +200,8 @@ def is_worse(row: Row, cost: Cost, peer: Cost, outage: float) -> bool:
         # A lock that Redisson leaves for its ttl would otherwise excuse any standstill.
         usual = peer.standstill if peer.standstill < outage + TTL / 2 else outage + REDISSON_DELAY
         return cost.overlaps > 0 or cost.standstill > usual + SENTINEL_MARGIN
+    if row.fault == kill_under_long_blocks and cost.overlaps:
+        return True
     # An outage of a whole ttl ends every lease, so that count only shows how many locks were held.
     loses_more = cost.lost > peer.lost and outage < TTL
     # Chance decides whether a killed worker held a lock, which then blocks for a ttl.

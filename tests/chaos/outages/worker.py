@@ -7,6 +7,7 @@ Each input line is a request:
   acquire NAME   a new thread takes the lock once
   try NAME       the same without waiting; the name is free, so "busy" is a failure
   slow NAME      a block that is running now takes 10 s longer
+  extra SECONDS  such a block takes this much longer instead
   linger SECONDS at the end of the input, the threads that wait get this time to finish
 
 Each output line is an event: MICROSECONDS enter|exit|released|lost|failed NAME [ERROR].
@@ -131,6 +132,7 @@ class Worker:
         self.acquire = acquire
         self.held: set[str] = set()
         self.slow: set[str] = set()
+        self.slow_work = SLOW_WORK
         self.is_stopping = self.is_exiting = False
 
     def run(self) -> None:
@@ -139,6 +141,8 @@ class Worker:
             request, name = line.split()
             if request == "slow":
                 self.slow.add(name)
+            elif request == "extra":
+                self.slow_work = int(name)
             elif request == "linger":
                 linger = int(name)
             else:
@@ -182,7 +186,7 @@ class Worker:
         report("enter", name)
         time.sleep(WORK)
         if name in self.slow:
-            time.sleep(SLOW_WORK)
+            time.sleep(self.slow_work)
         report("exit", name)
         release()
         report("released", name)
