@@ -8,7 +8,6 @@ import sys
 import time
 import timeit
 from statistics import median
-from urllib.parse import urlsplit
 
 import fencelock
 import redis
@@ -47,15 +46,14 @@ def hold(rig: Rig, url: str, count: int) -> list[fencelock.Lease]:
     return leases
 
 
-def probes(count: int, has_proxy: bool) -> tuple[float, ...]:
-    """Returns the pings, the scripts and the client's milliseconds of processor time per second."""
+def probes(count: int) -> tuple[float, ...]:
+    """Returns the probes and the client's milliseconds of processor time per second."""
     with Rig() as rig:
         server = Server(rig)
-        link = rig.start(TARGET / "bench/link", urlsplit(server.url).port).receive()
-        _leases = hold(rig, f"redis://127.0.0.1:{link}/" if has_proxy else server.url, count)
+        _leases = hold(rig, server.url, count)
 
         def read() -> tuple[float, ...]:
-            return server.calls("ping"), server.calls("eval", "evalsha"), time.process_time() * 1e3
+            return server.calls("ping", "eval", "evalsha"), time.process_time() * 1e3
 
         before = read()
         time.sleep(WINDOW)
@@ -87,31 +85,33 @@ def restore() -> float:
         return time.time() - int(start.split()[1]) / 1e6
 
 
-def eviction() -> float:
-    """Returns the time of a free lock with deadlines, as a multiple of the time without them."""
+def free_locks() -> list[float]:
+    """Returns the microseconds of a free lock: without checks, by default, and with deadlines."""
     with Rig() as rig:
         plain, evicting = Server(rig), Server(rig)
         evicting.admin.config_set("maxmemory", "1gb", "maxmemory-policy", "volatile-lru")
-        locks = [rig.enter_context(fencelock.connect(it.url)).lock("a") for it in (plain, evicting)]
+        urls = f"{plain.url}?fl.restart_grace_ms=0", plain.url, evicting.url
+        locks = [rig.enter_context(fencelock.connect(url)).lock("a") for url in urls]
 
         def measure(lock: fencelock.Lock) -> float:
-            return timeit.timeit(lambda: lock.acquire().release(), number=500)
+            return timeit.timeit(lambda: lock.acquire().release(), number=500) / 500 * 1e6
 
-        return median(measure(locks[1]) / measure(locks[0]) for _ in range(9))
+        rounds = [[measure(lock) for lock in locks] for _ in range(9)]
+        return [median(times) for times in zip(*rounds, strict=True)]
 
 
 def main(rounds: range) -> None:
     print("| Measurement | Result |\n|---|--:|")
-    for count, has_proxy in (1, False), (MANY, False), (MANY, True):
-        results = [probes(count, has_proxy) for _ in rounds]
-        pings, scripts, processor = map(median, zip(*results, strict=True))
-        leases = f"{count:,} lease{'s' * (count > 1)}{', behind a proxy' * has_proxy}"
-        costs = f"{pings:.0f} `PING`, {scripts:.0f} scripts, {processor:.1f} ms of processor time"
-        print(f"| Each second with {leases} | {costs} |")
+    for count in 1, MANY:
+        sent, processor = map(median, zip(*(probes(count) for _ in rounds), strict=True))
+        costs = f"{sent:.0f} probes, {processor:.1f} ms of processor time"
+        print(f"| Each second with {count:,} lease{'s' * (count > 1)} | {costs} |")
     print(f"| The first lock on a new server | {median(first_lock() for _ in rounds):.2f} s |")
     print(f"| Restoring {MANY:,} leases | {median(restore() for _ in rounds):.2f} s |")
-    ratio = median(eviction() for _ in rounds)
-    print(f"| A free lock under `volatile-lru`, with `noeviction` as 1 | {ratio:.2f} |")
+    unchecked, plain, evicting = map(median, zip(*(free_locks() for _ in rounds), strict=True))
+    print(f"| A free lock, acquired and released | {plain:.0f} µs |")
+    print(f"| The same, with `restart_grace=0` as 1 | {plain / unchecked:.2f} |")
+    print(f"| The same under `volatile-lru`, with `noeviction` as 1 | {evicting / plain:.2f} |")
 
 
 if __name__ == "__main__":
