@@ -219,6 +219,10 @@ typedef struct fencelock_json fencelock_json;
 /**
  * A held lock. Any thread may release it. Created by fencelock_acquire() and similar functions,
  * freed by the caller with fencelock_lease_free().
+ *
+ * If Redis forgets the lease in a restart or failover, fencelock keeps others out until you release
+ * or free it. You may never release, so that protection ends within a ttl once any function or
+ * fencelock_lease_lost_fd() has shown the loss. After a flush, the lock is free at once.
  */
 typedef struct fencelock_lease fencelock_lease;
 
@@ -401,6 +405,16 @@ void fencelock_client_options_set_replicas(fencelock_client_options *options, ui
  * (Redis), as `fl.replicas=auto` does in a URL. Renewals and releases never wait.
  */
 void fencelock_client_options_set_replicas_auto(fencelock_client_options *options);
+
+/**
+ * Sets how long new locks wait after a restart or failover, so that holders can restore the locks
+ * that Redis has forgotten (Redis). All clients of a lock need the same value. 0 turns off the wait
+ * and the restores, for tests and for servers that never lose a write.
+ *
+ * @param restart_grace_ms Milliseconds; default 1500, allowed 0 to 300000.
+ */
+void fencelock_client_options_set_restart_grace_ms(fencelock_client_options *options,
+                                                   int64_t restart_grace_ms);
 
 /**
  * Sets the longest ttl that a lock may have (Redis quorum). A restarted or flushed server doesn't
@@ -841,9 +855,6 @@ void fencelock_op_free(fencelock_op *op);
 /**
  * Returns true if you hold the lock now. The result comes from the clock, without I/O, and is
  * correct even right after the process was stopped and continued.
- *
- * If Redis forgets the lease, fencelock keeps others out until you release or free it. A result of
- * false limits that to one more ttl, because you may never release.
  *
  * @return false also after a release, for an invalid lease, and for a lease of the parent in a
  * forked child.

@@ -239,6 +239,13 @@ static void g10_the_first_invalid_option_is_reported(const void *) {
     CHECK_CODE(fencelock_connect_with("memory:", options, &client, &err), FENCELOCK_INVALID_ARGUMENT);
     fencelock_client_options_free(options);
     options = fencelock_client_options_new();
+    fencelock_client_options_set_restart_grace_ms(options, 1);
+    CHECK_CODE(fencelock_connect_with("memory:", options, &client, &err), FENCELOCK_INVALID_ARGUMENT);
+    fencelock_client_options_set_restart_grace_ms(options, 0);
+    CHECK_OK(fencelock_connect_with("memory:", options, &client, &err));
+    fencelock_client_free(client);
+    fencelock_client_options_free(options);
+    options = fencelock_client_options_new();
     fencelock_client_options_set_longest_ttl_ms(options, 2999);
     CHECK_CODE(fencelock_connect_with("redis-quorum://a,b,c/", options, &client, &err),
                FENCELOCK_INVALID_ARGUMENT);

@@ -84,6 +84,7 @@ static void each_setter_can_be_set_back(const void *) {
     CHECK_SETS_BACK(client, lazy, false, true);
     fencelock_client_options_set_replicas_auto(client);
     CHECK_SETS_BACK(client, replicas, 0, 1);
+    CHECK_SETS_BACK(client, restart_grace_ms, 1500, 0);
     CHECK_SETS_BACK(client, longest_ttl_ms, 30000, 3000);
     CHECK_SETS_BACK(client, prefix, "fencelock:", "");
     CHECK_SETS_BACK(client, collection, "fencelock.locks", "a.b");

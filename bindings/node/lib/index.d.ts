@@ -29,6 +29,12 @@ export interface ClientOptions {
    */
   replicas?: number | 'auto'
   /**
+   * How long new locks wait after a restart or failover, so that holders can restore the locks that
+   * Redis has forgotten (Redis): 0 to 5 min, default 1500, and the same for all clients of a lock.
+   * 0 turns off the wait and the restores, for tests and for servers that never lose a write.
+   */
+  restartGrace?: number
+  /**
    * The longest ttl of a lock, the same for all clients (Redis quorum): 3 s to 24 h,
    * default 30 000.
    */
@@ -408,16 +414,16 @@ export class Lease implements AsyncDisposable, Disposable {
   /** The fencing token of each name, for a lock over several names. */
   readonly tokens: Record<string, bigint>
 
-  /**
-   * True while the lock is yours, and false after a release. It only reads the clock.
-   *
-   * If Redis forgets the lease, fencelock keeps others out until you release it. Outside a block, a
-   * result of false limits that to one more ttl, because you may never release.
-   */
+  /** True while the lock is yours, and false after a release. It only reads the clock. */
   readonly held: boolean
 
   /**
    * True once the lease is lost, which is final. Computed from the clock, without I/O.
+   *
+   * If Redis forgets the lease in a restart or failover, fencelock keeps others out until you
+   * release it. Outside a block, you may never release, so that protection ends within a ttl once
+   * you have seen the loss in any way, even through `signal`. After a flush, only a block keeps
+   * others out.
    */
   readonly lost: boolean
 

@@ -182,6 +182,12 @@ test('g10 an unknown option is rejected', async () => {
   await assert.rejects(connect('redis://127.0.0.1:1/', { replicas: 1.5 }), invalid('replicas'))
   await assert.rejects(connect('memory:', { replicas: 'all' }), invalid('replicas', 'auto'))
   await assert.rejects(connect('memory:', { replicas: 'auto' }), invalid('not supported'))
+  await assert.rejects(connect('memory:', { restartGrace: 1 }), invalid('restart_grace'))
+  await assert.rejects(
+    connect('redis://127.0.0.1:1/', { restartGrace: 300_001 }),
+    invalid('0 to 5 min'),
+  )
+  await (await connect('memory:', { restartGrace: 0 })).close()
   const quorum = 'redis-quorum://127.0.0.1:1,127.0.0.1:2,127.0.0.1:3/'
   await assert.rejects(connect(quorum, { longestTtl: 2999 }), invalid('longest_ttl', '3 s to 24 h'))
   const client2 = await connect(quorum, { longestTtl: 5000, lazy: true })

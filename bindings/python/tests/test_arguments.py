@@ -171,6 +171,7 @@ def test_g10_urls(monkeypatch: pytest.MonkeyPatch) -> None:
 
     texts = ("prefix", "password_file", "tls_ca", "sentinel_user", "sentinel_password")
     numbers = [("replicas", 1, "1"), ("replicas", "auto", "all"), ("longest_ttl", 5.0, "5")]
+    numbers.append(("restart_grace", 5.0, "5"))
     cases: list[tuple[str, object, object]] = [*numbers, *((n, "x", 1) for n in texts)]
     for key, right, wrong in cases:
         if key != "prefix":  # memory: has no such key
@@ -180,6 +181,7 @@ def test_g10_urls(monkeypatch: pytest.MonkeyPatch) -> None:
             fencelock.connect("memory:", **{key: wrong})  # type: ignore[arg-type]
     with pytest.raises(TypeError, match="ttl"):
         fencelock.connect("memory:", ttl=5)  # type: ignore[call-arg]
+    fencelock.connect("memory:", restart_grace=0).close()
     fencelock.connect(nobody, lazy=True).close()
     quorum = "redis-quorum://127.0.0.1:1,127.0.0.1:2,127.0.0.1:3/"
     with (

@@ -103,6 +103,19 @@ public final class ClientOptions {
     }
 
     /**
+     * Returns a copy with the time for which new locks wait after a restart or failover, so that holders
+     * can restore the locks that Redis has forgotten (Redis). All clients of a lock need the same value.
+     * Zero turns off the wait and the restores, for tests and for servers that never lose a write.
+     *
+     * @param period 0 to 5 min; 1.5 s by default
+     * @return these options with this grace period
+     */
+    @CheckReturnValue
+    public ClientOptions restartGrace(Duration period) {
+        return with("restart_grace", period);
+    }
+
+    /**
      * Returns a copy with the longest ttl that a lock may have (Redis quorum). A restarted or
      * flushed server doesn't vote for this long, so all clients of the servers need the same value.
      *

@@ -113,6 +113,7 @@ class ClientTest {
         for (ClientOptions ofServers : List.of(
                 none.replicas(1),
                 none.replicas("auto"),
+                none.restartGrace(Duration.ofSeconds(5)),
                 none.longestTtl(Duration.ofSeconds(5)),
                 none.username("x"),
                 none.password("x"),
@@ -121,6 +122,7 @@ class ClientTest {
                 none.sentinelAuth("x", "x"))) {
             assertThrows(InvalidArgumentException.class, () -> Fencelock.connect("memory:", ofServers));
         }
+        Fencelock.connect("memory:", none.restartGrace(Duration.ZERO)).close();
         Fencelock.connect("redis://127.0.0.1:1/", none.lazy(true)).close();
         String quorum = "redis-quorum://127.0.0.1:1,127.0.0.1:2,127.0.0.1:3/";
         ClientOptions five = none.lazy(true).longestTtl(Duration.ofSeconds(5));

@@ -436,6 +436,8 @@ class LockTest {
         assertFails<InvalidArgumentException> { Fencelock.connect("memory:", replicas = 1) }
         Fencelock.connect("redis://127.0.0.1:1/", lazy = true, replicas = Fencelock.REPLICAS_AUTO).close()
         assertFails<InvalidArgumentException> { Fencelock.connect("memory:", longestTtl = 5.seconds) }
+        assertFails<InvalidArgumentException> { Fencelock.connect("memory:", restartGrace = 5.seconds) }
+        Fencelock.connect("memory:", restartGrace = Duration.ZERO).close()
         assertFails<InvalidArgumentException> { Fencelock.connect("memory:", username = "x") }
         assertFails<InvalidArgumentException> { Fencelock.connect("memory:", password = "x") }
         assertFails<InvalidArgumentException> { Fencelock.connect("memory:", tlsCa = "x", tlsCert = "x", tlsKey = "x") }

@@ -30,6 +30,7 @@ final class PropertyCheck {
             "prefix",
             "collection",
             "replicas",
+            "restart-grace",
             "timeout",
             "ttl",
             "order",
@@ -55,7 +56,7 @@ final class PropertyCheck {
 
     static void run(Environment environment) {
         checkNames(environment);
-        for (String name : List.of("fencelock.timeout", "fencelock.ttl")) {
+        for (String name : List.of("fencelock.timeout", "fencelock.ttl", "fencelock.restart-grace")) {
             String time = Binder.get(environment).bind(name, String.class).orElse("");
             if (FencelockProperties.lacksUnit(time)) {
                 throw new InvalidConfigurationPropertyValueException(name, time, "Add a unit, as in 500ms or 30s");

@@ -53,7 +53,7 @@ final class ClientFactory {
         try {
             return connect(urlOf(context), properties, "Spring Boot's properties");
         } catch (InvalidArgumentException error) {
-            if (error.getMessage().matches("(?s)(option `)?(prefix|collection|replicas)\\b.*")) {
+            if (error.getMessage().matches("(?s)(option `)?(prefix|collection|replicas|restart_grace)\\b.*")) {
                 // A URL wouldn't fix these properties.
                 throw error;
             }
@@ -82,6 +82,9 @@ final class ClientFactory {
                 ClientOptions.defaults().username(properties.getUsername()).password(properties.getPassword());
         if (StringUtils.hasText(properties.getReplicas())) {
             options = options.replicas(properties.getReplicas());
+        }
+        if (properties.getRestartGrace() != null) {
+            options = options.restartGrace(properties.getRestartGrace());
         }
         if (properties.getPrefix() != null) {
             options = options.prefix(properties.getPrefix());

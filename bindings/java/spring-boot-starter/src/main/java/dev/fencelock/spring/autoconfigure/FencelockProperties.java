@@ -16,7 +16,7 @@ public class FencelockProperties {
     /**
      * URL of the backend that keeps the locks, such as redis://localhost:6379. Defaults to the
      * server in Spring Boot's properties for Redis or MongoDB. With memory:, which is for tests, the
-     * properties replicas, collection, username and password are ignored.
+     * properties replicas, restart-grace, collection, username and password are ignored.
      */
     private String url;
 
@@ -43,6 +43,13 @@ public class FencelockProperties {
      * replica if any is online and has reported its progress. Overrides fl.replicas in the URL.
      */
     private String replicas;
+
+    /**
+     * Time for which new locks wait after a restart or failover of Redis, which is 1.5 s by default.
+     * All clients of a lock need the same value, and 0 suits tests. Overrides fl.restart_grace_ms in
+     * the URL.
+     */
+    private Duration restartGrace;
 
     /**
      * Time for which @Locked and Locks wait for a lock that is taken. In a burst or an outage, a call
@@ -114,6 +121,14 @@ public class FencelockProperties {
 
     public void setReplicas(String replicas) {
         this.replicas = replicas;
+    }
+
+    public Duration getRestartGrace() {
+        return restartGrace;
+    }
+
+    public void setRestartGrace(Duration restartGrace) {
+        this.restartGrace = restartGrace;
     }
 
     public Duration getTimeout() {

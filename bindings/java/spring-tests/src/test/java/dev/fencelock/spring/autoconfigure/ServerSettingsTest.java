@@ -7,6 +7,7 @@ import com.mongodb.MongoClientSettings;
 import com.mongodb.client.MongoClient;
 import com.mongodb.client.MongoClients;
 import dev.fencelock.InvalidArgumentException;
+import java.time.Duration;
 import java.util.Arrays;
 import java.util.HashMap;
 import java.util.Map;
@@ -182,6 +183,19 @@ class ServerSettingsTest {
             ClientFactory.connect(properties, context).close();
             properties.setReplicas("all");
             assertThatThrownBy(() -> ClientFactory.connect(properties, context)).hasMessageContaining("expected auto");
+        });
+    }
+
+    @Test
+    void restartGraceAppliesToTheServerOfSpringBoot() {
+        redis().run(context -> {
+            FencelockProperties properties = new FencelockProperties();
+            properties.setRestartGrace(Duration.ZERO);
+            ClientFactory.connect(properties, context).close();
+            properties.setRestartGrace(Duration.ofMinutes(6));
+            assertThatThrownBy(() -> ClientFactory.connect(properties, context))
+                    .hasMessageContaining("0 to 5 min")
+                    .hasMessageNotContaining("fencelock.url");
         });
     }
 
