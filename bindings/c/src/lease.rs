@@ -17,6 +17,10 @@ use crate::text::{self, StrArg};
 
 /// A held lock. Any thread may release it. Created by fencelock_acquire() and similar functions,
 /// freed by the caller with fencelock_lease_free().
+///
+/// If Redis forgets the lease in a restart or failover, fencelock keeps others out until you release
+/// or free it. You may never release, so that protection ends within a ttl once any function or
+/// fencelock_lease_lost_fd() has shown the loss. After a flush, the lock is free at once.
 pub struct fencelock_lease {
     _private: (),
 }
@@ -118,9 +122,6 @@ pub extern "C" fn fencelock_lease_remaining_ms(lease: *const fencelock_lease) ->
 /// Returns true if you hold the lock now. The result comes from the clock, without I/O, and is
 /// correct even right after the process was stopped and continued.
 ///
-/// If Redis forgets the lease, fencelock keeps others out until you release or free it. A result of
-/// false limits that to one more ttl, because you may never release.
-///
 /// @return false also after a release, for an invalid lease, and for a lease of the parent in a
 /// forked child.
 #[must_use]
@@ -136,7 +137,7 @@ pub extern "C" fn fencelock_lease_is_held(lease: *const fencelock_lease) -> bool
 #[must_use]
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_lease_is_lost(lease: *const fencelock_lease) -> bool {
-    value_or(false, || Ok(pointer::get(lease)?.lease.is_lost()))
+    value_or(false, || Ok(pointer::get(lease)?.lease.report_lost()))
 }
 
 /// Fails if you don't hold the lock now. Call this function between two steps of the work. No I/O.

@@ -229,7 +229,7 @@ static FILE *start_own_redis(char *url, int size) {
     return kit;
 }
 
-static void g4_a_restored_key_runs_out_once_is_held_was_false(const void *) {
+static void check_that_a_restored_key_runs_out(bool (*shows_loss)(const fencelock_lease *)) {
     /* Under valgrind, the restored key is first renewed about 3 s after the grant. */
     enum { TTL_MS = 6000 };
     char url[256], reply[8];
@@ -243,9 +243,49 @@ static void g4_a_restored_key_runs_out_once_is_held_was_false(const void *) {
     fencelock_client *other = must_connect(url);
     fencelock_lock *rival = new_lock(other, "a");
     CHECK_CODE(fencelock_acquire(rival, 2 * TTL_MS, &next, &err), FENCELOCK_TIMEOUT);
-    CHECK(fencelock_lease_is_lost(lease));
-    CHECK(!fencelock_lease_is_held(lease));
+    CHECK(shows_loss(lease));
     CHECK_OK(fencelock_acquire(rival, TTL_MS + 2000, &next, &err));
+
+    CHECK_OK(fencelock_release(next, &err));
+    fencelock_lease_free(next);
+    fencelock_lease_free(lease);
+    fencelock_lock_free(rival);
+    fencelock_lock_free(lock);
+    fencelock_client_free(other);
+    fencelock_client_free(client);
+    fclose(kit);
+    wait(NULL);
+}
+
+static bool is_not_held(const fencelock_lease *lease) { return !fencelock_lease_is_held(lease); }
+
+static bool has_readable_lost_fd(const fencelock_lease *lease) {
+    struct pollfd lost = {.fd = fencelock_lease_lost_fd(lease), .events = POLLIN};
+    return poll(&lost, 1, 20000) == 1;
+}
+
+static void g4_a_restored_key_runs_out_once_is_held_was_false(const void *) {
+    check_that_a_restored_key_runs_out(is_not_held);
+}
+
+static void g4_a_restored_key_runs_out_once_is_lost_was_true(const void *) {
+    check_that_a_restored_key_runs_out(fencelock_lease_is_lost);
+}
+
+static void g4_a_restored_key_runs_out_once_the_lost_fd_is_readable(const void *) {
+    check_that_a_restored_key_runs_out(has_readable_lost_fd);
+}
+
+static void g4_a_flush_frees_the_name(const void *) {
+    /* With an empty prefix, the name of redis_command() is the argument of FLUSHDB. */
+    struct fixture own = {};
+    FILE *kit = start_own_redis(own.server, sizeof own.server);
+    fencelock_client *client = must_connect(own.server), *other = must_connect(own.server);
+    fencelock_lock *lock = new_lock_with_ttl(client, "a", 600000, true), *rival = new_lock(other, "a");
+    fencelock_lease *lease = must_acquire(lock), *next = NULL;
+    redis_command(&own, "FLUSHDB", "SYNC", NULL, 0);
+    CHECK_CODE(fencelock_lease_renew(lease, &err), FENCELOCK_LOST);
+    CHECK_OK(fencelock_acquire(rival, 10000, &next, &err));
 
     CHECK_OK(fencelock_release(next, &err));
     fencelock_lease_free(next);
@@ -267,4 +307,7 @@ void define_lease_tests(void) {
     TEST_EACH_BACKEND(QUICK, leases, g5_try_acquire_is_a_failure_on_a_held_lock);
     TEST(QUICK, leases, g12_a_detached_lease_outlives_its_object);
     TEST(SLOW, leases, g4_a_restored_key_runs_out_once_is_held_was_false);
+    TEST(SLOW, leases, g4_a_restored_key_runs_out_once_is_lost_was_true);
+    TEST(SLOW, leases, g4_a_restored_key_runs_out_once_the_lost_fd_is_readable);
+    TEST(SLOW, leases, g4_a_flush_frees_the_name);
 }

@@ -31,10 +31,6 @@ impl Lease {
     pub(crate) fn core(&self) -> &fencelock::Lease {
         &self.lease
     }
-
-    fn is_held(&self) -> bool {
-        !self.released.get() && self.lease.is_held()
-    }
 }
 
 #[napi]
@@ -79,13 +75,19 @@ impl Lease {
     /// Returns true while the lock is yours.
     #[napi(getter)]
     pub fn held(&self) -> bool {
-        self.is_held()
+        !self.released.get() && self.lease.is_held()
     }
 
-    /// Ends the renewals of a restored key, because the program may never release this lost lease.
+    /// Works like `held`, for a result that the program gets to see.
     #[napi(catch_unwind)]
-    pub fn report_held(&self) {
-        self.lease.report_held();
+    pub fn report_held(&self) -> bool {
+        !self.released.get() && self.lease.report_held()
+    }
+
+    /// Tells core that the end of a running block will release the lease.
+    #[napi(catch_unwind)]
+    pub fn enter_block(&self) {
+        self.lease.set_in_block(true);
     }
 
     /// Returns true if the lease was lost.
@@ -97,7 +99,7 @@ impl Lease {
     /// Returns the milliseconds for which the lock is guaranteed to stay yours.
     #[napi(getter)]
     pub fn remaining(&self) -> f64 {
-        if self.is_held() { self.lease.remaining().as_secs_f64() * 1e3 } else { 0.0 }
+        if self.released.get() { 0.0 } else { self.lease.remaining().as_secs_f64() * 1e3 }
     }
 
     /// Throws unless the lease is held.

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import gc
 import sqlite3
+from collections.abc import Callable
 from typing import Any
 
 import pytest
@@ -105,19 +106,82 @@ def test_g1_an_inner_async_block_leaves_the_restored_key_to_the_outer_one(
     assert_free_within(own_redis, 1)
 
 
+def fails_its_check(lease: fencelock.Lease) -> bool:
+    with contextlib.suppress(fencelock.LockLost):
+        lease.check()
+        return False
+    return True
+
+
+SIGNS_OF_LOSS: dict[str, Callable[[fencelock.Lease], bool]] = {
+    "held": lambda lease: not lease.held,
+    "remaining": lambda lease: lease.remaining == 0,
+    "check": fails_its_check,
+    "is_set": lambda lease: lease.lost.is_set(),
+    "wait": lambda lease: lease.lost.wait(HANG_TIMEOUT),
+    "wait_async": lambda lease: asyncio.run(lease.lost.wait_async()),
+}
+
+
 @pytest.mark.slow
-@pytest.mark.parametrize("kind", ["lock", "rlock"])
-def test_g4_a_restored_key_runs_out_once_held_was_false_outside_a_block(
-    own_redis: RedisServer, kind: str
+@pytest.mark.parametrize(
+    ("kind", "sign"), [("rlock", "held"), *(("lock", sign) for sign in SIGNS_OF_LOSS)]
+)
+def test_g4_a_restored_key_runs_out_once_its_holder_is_told_outside_a_block(
+    own_redis: RedisServer, kind: str, sign: str
 ) -> None:
     with fencelock.connect(own_redis.url) as client:
         lease = getattr(client, kind)("a", ttl=TTL).acquire()
         own_redis.restart()
-        assert lease.lost.wait(HANG_TIMEOUT)
-        assert "not held" in repr(lease) and lease.remaining == 0
+        wait_until(lambda: "not held" in repr(lease))
         assert_stays_locked(own_redis)
-        assert not lease.held
+        assert SIGNS_OF_LOSS[sign](lease)
         assert_free_within(own_redis, TTL + 2)
+
+
+def flush(server: RedisServer) -> None:
+    with redis.Redis(port=server.port) as connection:
+        connection.flushdb()
+
+
+@pytest.mark.parametrize("form", ["lock", "rlock", "rlock after a block"])
+def test_g4_a_flush_frees_the_name_of_a_lease_outside_a_block(
+    own_redis: RedisServer, form: str
+) -> None:
+    with fencelock.connect(own_redis.url) as client:
+        lock = (client.lock if form == "lock" else client.rlock)("a", ttl=600)
+        lease = lock.acquire()
+        if form == "rlock after a block":
+            with lock:
+                pass
+        flush(own_redis)
+        with pytest.raises(fencelock.LockLost):
+            lease.renew()
+        assert_free_within(own_redis, HANG_TIMEOUT / 2)
+
+
+@pytest.mark.parametrize("form", ["lock", "rlock", "lease", "transaction", "acquired again"])
+def test_g1_a_block_gets_its_key_back_after_a_flush(own_redis: RedisServer, form: str) -> None:
+    with (
+        fencelock.connect(own_redis.url) as client,
+        redis.Redis(port=own_redis.port) as server,
+        contextlib.closing(sqlite3.connect(":memory:")) as database,
+    ):
+        lock = (client.rlock if form == "rlock" else client.lock)("a", ttl=TTL * 5)
+        database.execute(_native.fence_table("sqlite"))
+        block: Any = lock.acquire() if form == "lease" else lock
+        if form == "transaction":
+            block = lock.transaction(database)
+        with contextlib.suppress(fencelock.LockLost), block:
+            if form == "rlock":
+                lock.acquire()
+            if form in ("rlock", "acquired again"):
+                lock.release()
+            if form == "acquired again":
+                lock.acquire()
+            server.flushdb()
+            wait_until(lambda: not lock.held and server.exists("fencelock:a") == 1)
+        wait_until(lambda: server.exists("fencelock:a") == 0)
 
 
 @pytest.mark.slow
@@ -140,6 +204,18 @@ def test_g4_an_owner_that_acquires_again_outlasts_its_restored_key(
         own_redis.restart()
         assert lease.lost.wait(HANG_TIMEOUT)
         lock.acquire(timeout=TTL + 2).release()
+
+
+@pytest.mark.slow
+def test_g4_an_owner_that_acquires_again_in_a_block_outlasts_its_restored_key(
+    own_redis: RedisServer,
+) -> None:
+    with fencelock.connect(own_redis.url) as client:
+        lock = client.rlock("a", ttl=TTL)
+        with contextlib.suppress(fencelock.LockLost), lock:
+            lock.release()
+            restart_until_lost(own_redis, lock.acquire())
+            lock.acquire(timeout=TTL + 2).release()
 
 
 @pytest.mark.slow

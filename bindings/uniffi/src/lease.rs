@@ -50,14 +50,19 @@ impl Lease {
         self.lease.is_held()
     }
 
-    /// Works like `is_held`, but false also ends the renewals of a restored key.
+    /// Works like `is_held`, for a result that the program gets to see.
     pub fn report_held(&self) -> bool {
         self.lease.report_held()
     }
 
-    /// Returns true if the lock was lost.
-    pub fn is_lost(&self) -> bool {
-        self.lease.is_lost()
+    /// Returns true if the lock was lost, for a result that the program gets to see.
+    pub fn report_lost(&self) -> bool {
+        self.lease.report_lost()
+    }
+
+    /// Tells core that the end of a running block will release the lease.
+    pub fn enter_block(&self) {
+        self.lease.set_in_block(true);
     }
 
     /// Returns the seconds for which the lock is guaranteed to stay held, even if renewals fail.

@@ -199,7 +199,7 @@ class Lease extends Handle {
   }
 
   #state() {
-    return this.read('state', { held: false, lost: true, remaining: 0 })
+    return this.read('state', { held: false, lost: true })
   }
 
   get held() {
@@ -207,7 +207,11 @@ class Lease extends Handle {
   }
 
   reportHeld() {
-    this.read('reportHeld', false)
+    return this.read('reportHeld', false)
+  }
+
+  enterBlock() {
+    this.read('enterBlock')
   }
 
   get lost() {
@@ -215,7 +219,7 @@ class Lease extends Handle {
   }
 
   get remaining() {
-    return this.#state().remaining
+    return this.read('remaining', 0)
   }
 
   check() {

@@ -55,8 +55,11 @@ pub(crate) enum Call {
     Resume(CallId, Handle, String, Option<String>),
     Cancel((CallId,)),
 
+    /// Reads a lease's state, without telling core that the program knows of a loss.
     State((Handle,)),
     ReportHeld((Handle,)),
+    Remaining((Handle,)),
+    EnterBlock((Handle,)),
     Check((Handle,)),
     Renew(CallId, Handle, Timeout),
     Detach(CallId, Handle),
@@ -149,10 +152,14 @@ pub(crate) fn make(call: Call) -> Result<Value> {
 
         Call::State((of,)) => {
             let lease = lease(of);
-            let remaining = to_float_millis(lease.remaining());
-            json!({ "held": lease.is_held(), "lost": lease.is_lost(), "remaining": remaining })
+            json!({ "held": lease.is_held(), "lost": lease.is_lost() })
         }
         Call::ReportHeld((of,)) => lease(of).report_held().into(),
+        Call::Remaining((of,)) => to_float_millis(lease(of).remaining()).into(),
+        Call::EnterBlock((of,)) => {
+            lease(of).set_in_block(true);
+            Value::Null
+        }
         Call::Check((of,)) => lease(of).check()?.into(),
         Call::Renew(id, of, ttl) => match arguments::ttl(number(ttl))? {
             Some(ttl) => begin_on(id, of, async move |it: &Lease| it.renew_for(ttl).await),
@@ -249,13 +256,15 @@ fn get<T: Any>(handle: Handle) -> Rc<T> {
 fn free(handle: Handle) -> Value {
     if let Some(lease) = find::<Lease>(handle).filter(|lease| lease.is_held()) {
         tracing::warn!("{}", lease.forgotten_warning("lock.using(…)"));
-        executor::spawn(Box::pin(async move { _ = lease.ended().await }));
+        executor::spawn(Box::pin(async move { lease.run_out().await }));
     }
     OBJECTS.with_borrow_mut(|objects| objects.remove(&handle)).is_some().into()
 }
 
 /// Returns the handle of a new lease, and its fields that never change.
 fn add_lease(lease: Lease) -> Value {
+    // Unlike Rust's guard, JavaScript's object is only sure to be released once a block has it.
+    lease.set_in_block(false);
     let tokens: Vec<_> = lease.tokens().map(|(name, token)| (name, token.to_string())).collect();
     let mut fields = json!({
         "name": lease.name(),

@@ -31,6 +31,12 @@ plain!(isHeld, |lease: jlong| -> bool { get::<Lease>(lease).is_ok_and(|it| it.is
 
 plain!(reportHeld, |lease: jlong| -> bool { get::<Lease>(lease).is_ok_and(|it| it.report_held()) });
 
+plain!(setInBlock, |lease: jlong, is_in_block: bool| {
+    if let Ok(lease) = get::<Lease>(lease) {
+        lease.set_in_block(is_in_block);
+    }
+});
+
 plain!(isLost, |lease: jlong| -> bool { get::<Lease>(lease).is_ok_and(|it| it.is_lost()) });
 
 plain!(remaining, |lease: jlong| -> jlong {

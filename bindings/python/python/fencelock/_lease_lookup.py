@@ -53,7 +53,10 @@ class LeaseLookup:
         return lease
 
     def let_go_of_lost(self, owner: object) -> None:
-        """Lets the owner's restored key run out, because its next acquire would wait forever."""
+        """Lets the owner's restored key run out, because its next acquire would wait forever.
+
+        The key of a block stays, because that block may be the work of another caller.
+        """
         record = self._records.get(owner)
         if record and self._limit == 1:
             for lease in record.leases.get(self.name, ()):
@@ -98,7 +101,9 @@ class LeaseLookup:
         if not outer._native.held:
             if self._renews:  # otherwise the owner may have let it expire
                 outer._check_may_replace()
-            outer._native.report_held()  # or the owner would wait forever for its restored key
+            # Even in a block, the restored key must run out, or the owner would wait forever.
+            outer._native.set_in_block(False)
+            outer._native.report_held()
             return None
         try:
             hold = Hold(outer._native, self._client, outer._limit, owner, outer._record)
@@ -162,7 +167,7 @@ class LeaseLookup:
             # `wait_for` may finish the acquire in another task, which doesn't show the generator.
             if generator == running_generator() or owner is not current_owner():
                 block.hold(lease)
-                lease._block = block
+                lease._give_to(block)
                 return
 
     def lease_of(self, block: EnclosingBlock, owner: object) -> Lease | None:

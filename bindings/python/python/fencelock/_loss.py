@@ -34,7 +34,7 @@ class Lost:
 
         It never becomes False again. Raises Forked in a forked child.
         """
-        return self._report(self._watch.is_lost())
+        return self._report(self._watch.report_lost())
 
     def __bool__(self) -> bool:
         # True would skip `while not lease.lost`, and False would lose `stop or threading.Event()`.

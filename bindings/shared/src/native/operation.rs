@@ -232,6 +232,8 @@ impl Deref for Lease {
 
 impl Lease {
     fn new(lease: fencelock::Lease, client: Arc<OpenClient>) -> Self {
+        // Unlike Rust's guard, the host's object is only sure to be released once a block has it.
+        lease.set_in_block(false);
         Lease(Arc::new(LeaseInner { lease, _client: client, is_delivered: AtomicBool::new(false) }))
     }
 
@@ -241,6 +243,11 @@ impl Lease {
     pub fn delivered(self) -> Self {
         self.0.is_delivered.store(true, Ordering::Release);
         self
+    }
+
+    /// Returns `is_lost` for the program, which core then counts as told of the loss.
+    pub fn report_lost(&self) -> bool {
+        self.is_lost() && !self.report_held()
     }
 
     /// Sets the lease to `ttl` from now, or to the lock's own ttl if `ttl` is `None`.

@@ -3,7 +3,7 @@ package dev.fencelock;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 
-/** Reads what the API hides. This class is public only for the Spring starter, and can change in any release. */
+/** Reaches what the API hides. This class is public only for the Spring starter, and can change in any release. */
 public final class Internals {
     private Internals() {}
 
@@ -20,6 +20,11 @@ public final class Internals {
     /** Returns the options of a job that is skipped if its lock is taken, and so outwaits a stalled server. */
     public static LockOptions forJob(LockOptions options) {
         return options.with("job", true);
+    }
+
+    /** Records that the caller is sure to close the lock, as a block is, and returns that lock. */
+    public static RustLock enterBlock(RustLock held) {
+        return held.enterBlock();
     }
 
     /** Returns true for a reader. */

@@ -13,6 +13,8 @@ import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
 
 /** Tests how long a lease keeps its lock after Redis has forgotten it. */
 @Tag("slow")
@@ -70,14 +72,55 @@ class RestoredKeyTest {
         enterAsRival(Duration.ofSeconds(1));
     }
 
-    @Test
-    void g4ARestoredKeyRunsOutOnceHeldWasFalseOutsideABlock() throws Exception {
-        lock.lock();
-        restartUntil(lock.lost());
-        assertThrows(LockLostException.class, lock::check);
+    @ParameterizedTest
+    @ValueSource(strings = {"isHeld", "isHeldByCurrentThread", "isLost", "remaining", "check", "lost"})
+    void g4ARestoredKeyRunsOutOnceItsHolderIsToldOutsideABlock(String sign) throws Exception {
+        RustLock held = lock.acquire();
+        server.restart();
         assertStaysLocked();
-        assertFalse(lock.isHeldByCurrentThread());
+        // Neither call shows the loss, because the restored key makes the lock look held.
+        assertTrue(lock.isLocked() && held.toString().contains("not held"));
+        assertStaysLocked();
+        switch (sign) {
+            case "isHeld" -> assertFalse(held.isHeld());
+            case "isHeldByCurrentThread" -> assertFalse(lock.isHeldByCurrentThread());
+            case "isLost" -> assertTrue(held.isLost());
+            case "remaining" -> assertTrue(held.remaining().isZero());
+            case "check" -> assertThrows(LockLostException.class, held::check);
+            default -> held.lost().get(20, TimeUnit.SECONDS);
+        }
         enterAsRival(TTL.plusSeconds(2));
+        assertThrows(LockLostException.class, held::close);
+    }
+
+    @Test
+    void g4AFlushFreesTheNameOfALeaseOutsideABlock() throws Exception {
+        NamedLock lasting = client.lock("a", LockOptions.defaults().ttl(Duration.ofMinutes(10)));
+        RustLock held = lasting.acquire();
+        Reentry.acquire(lasting, null).close();
+        RedisServer.command(server.url, "FLUSHDB");
+        assertThrows(LockLostException.class, held::renew);
+        enterAsRival(TTL);
+        assertThrows(LockLostException.class, held::close);
+    }
+
+    @Test
+    void g1ABlockGetsItsKeyBackAfterAFlush() throws Exception {
+        RustLock block = Reentry.acquire(lock, null);
+        RedisServer.command(server.url, "FLUSHDB");
+        block.lost().get(20, TimeUnit.SECONDS);
+        assertStaysLocked();
+        assertThrows(LockLostException.class, block::close);
+        enterAsRival(Duration.ofSeconds(1));
+    }
+
+    @Test
+    void g4AThreadThatAcquiresAgainInABlockOutlastsItsRestoredKey() throws Exception {
+        RustLock block = Reentry.acquire(lock, null);
+        restartUntil(block.lost());
+        assertTrue(lock.tryLock(TTL.toSeconds() + 2, TimeUnit.SECONDS));
+        lock.unlock();
+        assertThrows(LockLostException.class, block::close);
     }
 
     @Test

@@ -19,6 +19,10 @@ import dev.fencelock.kotlin.ffi.Lease as FfiLease
  * A lease can't stop your code between a check and the next write. Pass the [token] along with the
  * write.
  *
+ * If Redis forgets the lease in a restart or failover, fencelock keeps others out until you release
+ * it. Outside [Lock.withLock], you may never release, so that protection ends within a ttl once you
+ * have seen the loss in any way. After a flush, only [Lock.withLock] keeps others out.
+ *
  * The garbage collector never releases a lease, because your work may still run. A warning names a
  * lease that your program no longer refers to. That lease only ends with `maxHold`, with
  * [Fencelock.forceClose], or when the JVM exits.
@@ -50,20 +54,14 @@ public class Lease internal constructor(
     /**
      * True while you hold the lock, and false from the deadline on. It is computed from the clock,
      * without I/O.
-     *
-     * If Redis forgets the lease, fencelock keeps others out until you release it. Outside
-     * [Lock.withLock], a result of false limits that to one more ttl, because you may never release.
      */
-    public val isHeld: Boolean get() = if (isInBlock) lease.isHeld() else lease.reportHeld()
-
-    /** True if the end of [Lock.withLock] will release the lease. */
-    @Volatile private var isInBlock = false
+    public val isHeld: Boolean get() = lease.reportHeld()
 
     /**
      * True if the lease was lost, as computed from the clock, without I/O. A lost lease never comes
      * back.
      */
-    public val isLost: Boolean get() = lease.isLost()
+    public val isLost: Boolean get() = lease.reportLost()
 
     /**
      * The time for which the lock is guaranteed to stay yours, even if renewals fail. Zero if you
@@ -144,8 +142,8 @@ public class Lease internal constructor(
     }
 
     internal suspend fun <T> runAndRelease(body: suspend CoroutineScope.(Lease) -> T): T {
-        isInBlock = true
         val result = try {
+            lease.enterBlock()
             cancelOnLoss(body)
         } catch (failure: Throwable) {
             val loss = releaseAndReturnError()
