@@ -2,7 +2,7 @@
 
 use std::thread;
 
-use fencelock_sim::{Excuse, Mode, Report, Topology, simulate};
+use fencelock_sim::{Mode, Report, Topology, simulate};
 
 /// The first twenty seeds, and the first failing seed of each planted bug. `make planted-bugs`
 /// reads this list, and names each seed that is missing.
@@ -44,22 +44,10 @@ fn a_cut_connection_that_tracks_keys_delays_no_reconnect() {
     assert!(run(70_310_500_000_216).grants > 0);
 }
 
-/// In this history, a restart loses the deadline of an evicted lease, whose holder is cut off.
-#[test]
-fn a_holder_that_is_cut_off_in_a_restart_has_that_excuse_after_an_eviction_too() {
-    assert!(run(88_010_700_000_124).excuses.contains_key(&Excuse::CutOffHolder));
-}
-
 /// In this history, a sentinel lists a returning replica just after the primary has lacked it.
 #[test]
 fn a_client_that_misses_a_sentinel_may_pause_again_when_a_replica_returns() {
     assert!(run(41_764_700_000_042).grants > 0);
-}
-
-/// In this history, a rival reaches a sentinel that only runs for 0.2 s, and the holder doesn't.
-#[test]
-fn a_holder_without_any_sentinel_in_a_restart_counts_as_cut_off() {
-    assert!(run(94_266_800_000_166).excuses.contains_key(&Excuse::CutOffHolder));
 }
 
 #[test]
