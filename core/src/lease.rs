@@ -128,6 +128,7 @@ impl Lease {
     /// loss, a restored key runs out first, because the work may still be running.
     #[doc(hidden)]
     pub async fn run_out(&self) {
+        self.set_in_block(false);
         self.0.run_out().await;
     }
 

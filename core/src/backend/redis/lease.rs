@@ -295,7 +295,11 @@ impl RedisInner {
             let renewed = replies::parse_renew_reply(&reply.value)
                 .ok_or_else(|| self.server.unexpected_reply_error("a renewal"))?;
             let is_evicted = renewed == RenewReply::Forgotten;
-            let renewed = lease.waiter.history.judge_renewal(renewed, reply.run, last);
+            let renewed = match renewed {
+                // A shard's restart looks like a flush, because another shard names the run.
+                RenewReply::Flushed if self.runs.has_shards() => RenewReply::Forgotten,
+                _ => lease.waiter.history.judge_renewal(renewed, reply.run, last),
+            };
             let is_missing = matches!(renewed, RenewReply::Forgotten | RenewReply::Flushed);
             let may_restore = is_evicted || !self.runs.grace.is_zero();
             if let Err(RequestError::Failover(Risk::FailingOver, _)) = reply.acknowledged {

@@ -12,7 +12,7 @@ use futures_util::future::select_all;
 use redis::{Value, cmd};
 use tokio::sync::Notify;
 
-use super::error::RequestError;
+use super::error::{Redirection, RequestError};
 use super::transport::connection::Connection;
 use super::transport::manager::ConnectionManager;
 use super::{RedisInner, Route, scripts};
@@ -137,9 +137,9 @@ impl Server {
         let mut probe = scripts::RUN.call(1);
         let checks_policy = primary.is_policy_check_due();
         probe.arg(known.spare_key.as_ref().unwrap_or(&key)).arg("probe");
-        if connection.send_probe(probe.arg(primary.view(false, checks_policy))).await?
-            == Value::Int(1)
-        {
+        // Only the run's own id may answer for this key. A proxy that drains can look like two shards.
+        probe.arg(primary.view(false, checks_policy, 1));
+        if connection.send_probe(&probe).await? == Value::Int(1) {
             if checks_policy {
                 primary.postpone_policy_check();
             }
@@ -147,7 +147,7 @@ impl Server {
         }
         // A replica's reply to this question ends the connection.
         let found = self.find_run(connection).await;
-        if found.as_ref().is_err_and(|error| error.redirection().is_some()) {
+        if let Some(Redirection::Moved(..)) = found.as_ref().err().and_then(|it| it.redirection()) {
             // The holders' requests follow the redirection.
             self.redis.runs.events.on_incident();
         }

@@ -63,7 +63,7 @@ impl RedisInner {
                 let found =
                     with_timeout(limit, redis.find_run(&manager, &connection, &key, asking));
                 let found = found.await.unwrap_or(Err(RequestError::TimedOut(limit)));
-                let _ = result.send(found.inspect(|primary| primary.add_id(&id)));
+                let _ = result.send(found.inspect(|primary| primary.add_shard(&id)));
             });
             answer.shared()
         };

@@ -49,8 +49,7 @@ pub(super) struct Primary {
     pub(super) run: Run,
     /// The server's first answer, if it names its run.
     pub(super) answer: Option<Answer>,
-    has_checks: bool,
-    /// The ids that servers have shown during this run; see `lua/view.lua`.
+    /// The id in the newest answer, and then those of other shards behind a proxy; see `lua/view.lua`.
     ids: Mutex<VecDeque<String>>,
     /// True unless the server's newest answer says that deadlines are needless.
     needs_deadlines: AtomicBool,
@@ -62,6 +61,11 @@ pub(super) struct Primary {
 }
 
 impl Primary {
+    /// Returns a primary whose id no server has, for calls that can't ask for their run yet.
+    pub(super) fn unknown() -> Arc<Self> {
+        Arc::new(Primary { ids: Mutex::new(["?".to_owned()].into()), ..Primary::default() })
+    }
+
     pub(super) fn replicas(&self) -> MutexGuard<'_, ReplicaWatch> {
         self.replicas.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -74,10 +78,12 @@ impl Primary {
         self.ids().iter().any(|known| known == id)
     }
 
-    pub(super) fn add_id(&self, id: &str) {
-        if self.has_checks && !id.is_empty() && !self.has_id(id) {
-            self.ids().push_front(id.to_owned());
-            self.ids().truncate(MAX_IDS);
+    /// Accepts the id of a server that has refused a call, although it doesn't answer for the run.
+    pub(super) fn add_shard(&self, id: &str) {
+        let mut ids = self.ids();
+        if !ids.is_empty() && !id.is_empty() && !ids.iter().any(|known| known == id) {
+            ids.insert(1, id.to_owned());
+            ids.truncate(MAX_IDS);
         }
     }
 
@@ -86,12 +92,12 @@ impl Primary {
     }
 
     /// Returns the argument that `lua/view.lua` compares with the server.
-    pub(super) fn view(&self, is_in_grace: bool, checks_policy: bool) -> String {
+    pub(super) fn view(&self, is_in_grace: bool, checks_policy: bool, max_ids: usize) -> String {
         let mut view = String::from(if is_in_grace { "grace " } else { "" });
         if checks_policy {
             view.push_str(if self.needs_deadlines() { "deadlines:1 " } else { "deadlines:0 " });
         }
-        for (index, id) in self.ids().iter().enumerate() {
+        for (index, id) in self.ids().iter().take(max_ids).enumerate() {
             view.extend([if index == 0 { "ids:" } else { "," }, id]);
         }
         view
@@ -176,7 +182,7 @@ impl Runs {
         let mut call = scripts::RUN.call(1);
         // A server that lacks a login would close the connection at a call with many arguments.
         let seen = seen_starts().map(|mut seen| seen.make_contiguous().join(","));
-        call.arg(run_key).arg(mode).arg(seen.unwrap_or_default()).arg("");
+        call.arg(run_key).arg(mode).arg(seen.unwrap_or_default()).arg(self.grace.as_secs()).arg("");
         scripts::RUN.to_eval_with_source(&call)
     }
 
@@ -215,12 +221,15 @@ impl Runs {
             !self.is_for_quorum() && answer.as_ref().is_none_or(|it| it.needs_deadlines);
         let new_primary = || {
             answer.iter().for_each(remember_start);
-            let has_checks = answer.is_some() && !grace.is_zero();
-            Arc::new(Primary { run, answer: answer.clone(), has_checks, ..Primary::default() })
+            Arc::new(Primary { run, answer: answer.clone(), ..Primary::default() })
         };
         let primary = known.entry(id).or_insert_with(new_primary).clone();
         drop(known);
-        answer.iter().for_each(|answer| primary.add_id(&answer.id));
+        if let Some(answer) = answer.filter(|_| !grace.is_zero()) {
+            let mut ids = primary.ids();
+            ids.pop_front();
+            ids.push_front(answer.id);
+        }
         primary.postpone_policy_check();
         // After a change of the policy, each holder's next request writes its deadline.
         let has_changed = primary.needs_deadlines.swap(needs_deadlines, Ordering::Relaxed)
@@ -240,6 +249,11 @@ impl Runs {
     /// Returns true if the scripts keep deadlines on any server that this client has used.
     pub(super) fn may_need_deadlines(&self) -> bool {
         self.known().values().any(|primary| primary.needs_deadlines())
+    }
+
+    /// Returns true if other servers than those that name the runs have locks, as behind a proxy.
+    pub(super) fn has_shards(&self) -> bool {
+        self.known().values().any(|primary| primary.ids().len() > 1)
     }
 
     /// Tells the holders when this connection ends, and then looks for the run that serves `key`.

@@ -268,7 +268,7 @@ impl<'a> ScriptRunner<'a> {
             Some(primary) => primary,
             None => match find_primary(None).await {
                 // The other calls may have other slots, so each needs its own redirection.
-                Err(error) if error.redirection().is_some() => Arc::default(),
+                Err(error) if error.redirection().is_some() => Primary::unknown(),
                 primary => primary?,
             },
         };
@@ -329,7 +329,7 @@ impl<'a> ScriptRunner<'a> {
             call.arg(primary.run.number()).arg(start);
         }
         if self.script.with_deadlines.is_some() {
-            call.arg(primary.view(is_in_grace, checks_policy));
+            call.arg(primary.view(is_in_grace, checks_policy, usize::MAX));
         }
         call
     }

@@ -62,3 +62,12 @@ async fn g4_a_key_never_returns_once_a_run_has_answered_after_its_grace_period()
         server.restart();
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g4_a_restored_key_runs_out_if_its_block_can_no_longer_release_it() {
+    let mut server = RedisServer::start();
+    let client = Client::connect(&server.url()).await.unwrap();
+    let lease = lock(&client, "a", ms(3_000)).acquire().await.unwrap();
+    server.restart();
+    expect_soon("the end of the key", lease.run_out()).await;
+}

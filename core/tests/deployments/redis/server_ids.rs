@@ -112,6 +112,41 @@ async fn g4_each_shard_behind_a_proxy_costs_one_question_and_no_pause() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g1_a_shard_behind_a_proxy_that_loses_its_data_gets_every_key_back() {
+    let shards = [RedisServer::start(), RedisServer::start()];
+    let ports = shards.each_ref().map(RedisServer::port);
+    let route = move |request: &[u8]| {
+        ports[usize::from(String::from_utf8_lossy(request).contains("fencelock:far"))]
+    };
+    warm_client(&shards[1].url()).await;
+    let client = warm_client(&start_sticky_proxy(route)).await;
+    let lease = lock(&client, "far", LONG_TTL).acquire().await.unwrap();
+    lease.set_in_block(false);
+    shards[1].query::<()>(&["FLUSHALL"]);
+    let _ = lease.renew().await;
+    wait_until("the restore", || async { shards[1].query(&["EXISTS", "fencelock:far"]) }).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g1_a_holder_finds_the_new_run_although_a_draining_proxy_looked_like_two_shards() {
+    let servers = [RedisServer::start(), RedisServer::start()];
+    let ports = servers.each_ref().map(RedisServer::port);
+    let rest = Arc::new(AtomicU16::new(ports[0]));
+    let current = rest.clone();
+    let route = move |request: &[u8]| match String::from_utf8_lossy(request) {
+        request if request.contains("fencelock:far") => ports[1],
+        _ => current.load(Ordering::SeqCst),
+    };
+    warm_client(&servers[1].url()).await;
+    let client = warm_client(&start_sticky_proxy(route)).await;
+    lock(&client, "far", LONG_TTL).acquire().await.unwrap().release().await.unwrap();
+    let _lease = lock(&client, "a", ms(600_000)).acquire().await.unwrap();
+    sleep(ms(1_000)).await;
+    rest.store(ports[1], Ordering::SeqCst);
+    wait_until("the restore", || async { servers[1].query(&["EXISTS", "fencelock:a"]) }).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_call_sends_a_missing_script_also_in_a_grace_period() {
     let mut server = RedisServer::start();
     let client = warm_client(&server.url()).await;

@@ -54,6 +54,10 @@ local function run_script()
   -- SCRIPT
 end
 local reply = run_script()
+if type(reply) == 'table' and reply.err then
+  -- A refused call may have missed a grace period, so its retry needs the deadline.
+  return reply
+end
 
 -- Only a holder's own request writes a deadline, because a client that keeps none would release its
 -- lease and leave the deadline. Another request only removes that of a lock which has changed hands.

@@ -13,9 +13,10 @@ local value = wants_cooldown and cooldown_value(lease) or lease
 local holder = redis.call('GET', LOCK)
 local min_limit = parse_min_limit(holder)
 local own_score = limit > 1 and redis.call('ZSCORE', LEASES, value)
+local has_key = holder == value or own_score and is_live(own_score)
 if ARGV[5] == ARGV[7] then
   return 1
-elseif late_grace and now() - run_start >= late_grace * 1000 then
+elseif late_grace and not has_key and now() - run_start >= late_grace * 1000 then
   -- Others may have held the lock since, so only a run that has admitted none takes a late lease.
   return refusal() or 0
 end
@@ -30,7 +31,7 @@ dequeue(lease)
 local has_tombstone = redis.call('ZSCORE', KEYS[5], id)
   or tonumber(redis.call('ZSCORE', KEYS[5], 'all') or 0) >= math.floor(token / 1000)
   or not wants_cooldown and redis.call('ZSCORE', QUEUE, id)
-local was_deleted = not holder and own_score and is_live(own_score)
+local was_deleted = not holder and has_key
 local has_successor = limit == 1 and (is_inherited or late_grace) and (record.token or 0) > token
 if has_tombstone or was_deleted or has_successor then
   return 0

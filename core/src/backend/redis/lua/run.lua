@@ -2,7 +2,8 @@
 -- first client of a run stores "<name> <start in microseconds>" in the run key, without an expiry.
 -- KEYS: the run key, or any key of this server if the mode is probe or read
 -- ARGV: 1 mode: probe | read | first | later, where later means that the client has used another run,
---   2 the values of run keys that the client's process has seen, with commas between them
+--   2 the values of run keys that the client's process has seen, with commas between them,
+--   3 the grace period in seconds
 -- Returns {name, start, microseconds since the start, 1 if writes wait for replicas, needs_deadlines,
 --   server_id}. The start is 0 for a run that needs no grace period. The reply is empty if the server
 --   or the user lacks INFO, and a replica's is an error. A probe returns 1 if nothing has changed.
@@ -12,7 +13,7 @@ if ARGV[1] == 'probe' then
   return refusal() or info_field('replication', 'role') ~= 'slave'
 end
 
-local MAX_YOUNG_SECONDS = 60
+local MIN_SETTLED_SECONDS = 60
 -- Redis 7 can test a permission without an entry in ACL LOG.
 local is_tested, may_call_info = pcall(redis.acl_check_cmd, 'INFO')
 local process_id = (may_call_info or not is_tested) and info_field('server', 'run_id')
@@ -49,7 +50,7 @@ local function find_start()
     start = start or parse_start(value)
   end
   local is_settled = mode == 'first' and not stored and not string.find(promotion_id, '[^0]')
-    and tonumber(info_field('server', 'uptime_in_seconds') or 0) > MAX_YOUNG_SECONDS
+    and tonumber(info_field('server', 'uptime_in_seconds') or 0) > math.max(MIN_SETTLED_SECONDS, ARGV[3])
   start = start or is_settled and 0 or now
   local reply = redis.pcall('SET', KEYS[1], string.format('%s %.0f', name, start))
   return reply.err and 0 or start

@@ -227,3 +227,17 @@ async fn g1_idle_clients_follow_a_new_policy_from_their_next_request_slow() {
     let reply = rival.acquire(&waiter("n", TTL), AcquireMode::Try).await.unwrap();
     assert_eq!(reply, AcquireReply::Busy);
 }
+
+#[tokio::test]
+#[ignore = "needs a server: make test-core"]
+async fn g1_a_call_that_a_new_run_refuses_keeps_the_deadline_of_an_evicted_lock() {
+    let mut fixture = Fixture::evicting().await;
+    fixture.lease(1).await;
+    fixture.evict(&[&keys("n").lock]);
+    // This is a promotion behind the open connection, to a server that has evicted nothing.
+    let () = fixture.command(&["REPLICAOF", "127.0.0.1", "1"]);
+    let () = fixture.command(&["REPLICAOF", "NO", "ONE"]);
+    let () = fixture.command(&["CONFIG", "RESETSTAT"]);
+    let _ = fixture.redis.acquire(&waiter("n", TTL), AcquireMode::Try).await;
+    assert_just_below(fixture.pttl(&keys("n").lock), TTL);
+}

@@ -218,3 +218,16 @@ async fn g6_a_deleted_lease_is_not_forgotten_although_later_leases_were_lost_too
     }
     assert_eq!(fixture.renew_until_reply(&lease).await, RenewReply::Lost);
 }
+
+#[tokio::test]
+#[ignore = "needs a server: make test-core"]
+async fn g1_a_late_restore_keeps_its_key_if_it_is_repeated_after_the_grace_period() {
+    for limit in [1, 2] {
+        let mut fixture = Fixture::new().await;
+        let lease = fixture.forgotten(limit).await;
+        fixture.restore(&lease).await;
+        let late = Renewal { is_late: true, ..lease };
+        tokio::time::sleep(crate::protocol::runs::DEFAULT_GRACE_PERIOD).await;
+        assert_eq!(fixture.restore(&late).await, RenewReply::Kept);
+    }
+}
