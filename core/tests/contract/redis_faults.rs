@@ -435,7 +435,8 @@ async fn a_cycle_takes_two_commands_and_a_handover_one_more_slow() {
 async fn the_idle_waiters_of_a_client_send_one_command_a_second_slow() {
     const WAITERS: u64 = 50;
     let server = RedisServer::start();
-    let client = client(&server).await;
+    // The holder's probes would count as scripts too.
+    let client = Client::connect(&format!("{}?fl.restart_grace_ms=0", server.url())).await.unwrap();
     let holder = lock(&client, "a", ms(30_000)).acquire().await.unwrap();
     let tasks: Vec<_> = (0..WAITERS)
         .map(|_| {

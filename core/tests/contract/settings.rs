@@ -42,6 +42,14 @@ async fn client_option_matters(fixture: &Fixture, option: &str) -> bool {
             let options = long_timeouts().replicas(100).request_timeout(ms(500));
             return try_lock(&fixture.url, options, "free").await.is_err();
         }
+        "restart_grace" => {
+            let connect =
+                |grace| Client::connect_with(&fixture.url, long_timeouts().restart_grace(grace));
+            return connect(ms(1_000)).await.is_err() || {
+                let guarantees = connect(ms(0)).await.unwrap().guarantees().await.unwrap();
+                guarantees.iter().any(|it| it.text.contains("restart_grace is 0"))
+            };
+        }
         "longest_ttl" => "3000",
         "prefix" => "other:",
         "collection" => "contract.other",
