@@ -22,7 +22,8 @@
 //! 4. Outages that lose no data, one at a time.
 //! 5. Scenarios and travelling leases. Seeds with crowds that take turns test those turns instead.
 //! 6. Events that lose data, one at a time, except in a quorum: restarts, also behind a proxy,
-//!    failovers, addresses that move, deletions and evictions. Clients start and stop meanwhile.
+//!    failovers, also with a proxy that switches or an old primary that stays connected, outages
+//!    beyond the ttl, addresses that move, deletions and evictions. Clients start and stop meanwhile.
 //!
 //! # The checks
 //!
