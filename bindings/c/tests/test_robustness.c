@@ -221,7 +221,8 @@ static void warnings_reach_the_log(const void *backend) {
     CHECK_OK(fencelock_force_release(admin, "a", NULL, &err));
     CHECK_OK(fencelock_lease_wait_lost(lease, -1, NULL, &err));
     pthread_mutex_lock(&log_capture.mutex);
-    while (log_capture.last[0] == '\0')
+    /* On a young Redis, the acquire has warned about its wait. */
+    while (log_capture.last[0] == '\0' || strstr(log_capture.last, "grace period") != NULL)
         pthread_cond_wait(&log_capture.changed, &log_capture.mutex);
     CHECK(strstr(log_capture.last, "\"a\"") != NULL || strstr(log_capture.last, "lock=") != NULL);
     pthread_mutex_unlock(&log_capture.mutex);
