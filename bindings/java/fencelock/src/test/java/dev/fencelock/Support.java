@@ -98,11 +98,21 @@ final class Support {
         return switch (backend) {
             case "memory" -> "memory:" + id;
             case "file" -> "file://" + directory.resolve("locks-" + id);
-            case "redis" -> withQuery(withLongTimeouts(server(backend)), "fl.prefix=java-" + id + ":");
+            case "redis" -> withQuery(withLongTimeouts(server(backend)), "fl.prefix=" + settled("java-" + id + ":"));
             case "mongodb" -> withQuery(server(backend), "fl.collection=fencelock." + id);
             case "zookeeper" -> withQuery(server(backend), "fl.root=/java-" + id);
             default -> fail(backend);
         };
+    }
+
+    /** Gives a prefix the test kit's old start, so that no program warns about the grace period of a young Redis. */
+    private static String settled(String prefix) {
+        try {
+            RedisServer.command(server("redis"), "COPY", "fencelock:~fl1:r", prefix + "~fl1:r");
+            return prefix;
+        } catch (IOException e) {
+            return fail(e);
+        }
     }
 
     /** Returns as soon as the condition is true. */

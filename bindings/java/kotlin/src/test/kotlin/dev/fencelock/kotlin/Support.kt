@@ -51,7 +51,11 @@ internal fun url(backend: String, directory: Path): String {
     return when (backend) {
         "memory" -> "memory:$id"
         "file" -> "file://${directory.resolve("locks-$id")}"
-        "redis" -> withQuery(server(backend), "fl.prefix=kotlin-$id:")
+        "redis" -> {
+            // With the test kit's old start, no program warns about the grace period of a young Redis.
+            redis(server(backend), "COPY", "fencelock:~fl1:r", "kotlin-$id:~fl1:r")
+            withQuery(server(backend), "fl.prefix=kotlin-$id:")
+        }
         else -> error(backend)
     }
 }
