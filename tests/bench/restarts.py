@@ -86,7 +86,7 @@ def restore() -> float:
 
 
 def free_locks() -> list[float]:
-    """Returns the microseconds of a free lock: without checks, by default, and with deadlines."""
+    """Returns the microseconds of a free lock, and its ratios for the checks and the deadlines."""
     with Rig() as rig:
         plain, evicting = Server(rig), Server(rig)
         evicting.admin.config_set("maxmemory", "1gb", "maxmemory-policy", "volatile-lru")
@@ -96,8 +96,10 @@ def free_locks() -> list[float]:
         def measure(lock: fencelock.Lock) -> float:
             return timeit.timeit(lambda: lock.acquire().release(), number=500) / 500 * 1e6
 
-        rounds = [[measure(lock) for lock in locks] for _ in range(9)]
-        return [median(times) for times in zip(*rounds, strict=True)]
+        # The machine's speed varies, so each ratio stays within one short round.
+        rounds = (map(measure, locks) for _ in range(30))
+        figures = [(usual, usual / bare, guarded / usual) for bare, usual, guarded in rounds]
+        return [median(column) for column in zip(*figures, strict=True)]
 
 
 def main(rounds: range) -> None:
@@ -108,10 +110,10 @@ def main(rounds: range) -> None:
         print(f"| Each second with {count:,} lease{'s' * (count > 1)} | {costs} |")
     print(f"| The first lock on a new server | {median(first_lock() for _ in rounds):.2f} s |")
     print(f"| Restoring {MANY:,} leases | {median(restore() for _ in rounds):.2f} s |")
-    unchecked, plain, evicting = map(median, zip(*(free_locks() for _ in rounds), strict=True))
+    plain, checks, deadlines = map(median, zip(*(free_locks() for _ in rounds), strict=True))
     print(f"| A free lock, acquired and released | {plain:.0f} µs |")
-    print(f"| The same, with `restart_grace=0` as 1 | {plain / unchecked:.2f} |")
-    print(f"| The same under `volatile-lru`, with `noeviction` as 1 | {evicting / plain:.2f} |")
+    print(f"| The same, with `restart_grace=0` as 1 | {checks:.2f} |")
+    print(f"| The same under `volatile-lru`, with `noeviction` as 1 | {deadlines:.2f} |")
 
 
 if __name__ == "__main__":
