@@ -395,12 +395,18 @@ fn execute(
     if matches!(&reply, Frame::Array(reply) if reply.first() == Some(&text("granted"))) {
         node.lost_states.clear();
     }
-    for (channel, message) in std::mem::take(&mut node.redis.published) {
-        for (_, pipe) in node.subscribers.iter().filter(|(subscribed, _)| *subscribed == channel) {
-            let frame = if node.tracking.is_enabled(pipe) { Frame::Push } else { Frame::Array };
-            pipe.send(frame(["message", &channel, &message].map(text).into()).encode());
+    let published = std::mem::take(&mut node.redis.published);
+    // A replica passes its primary's messages on, so a subscription works on a demoted server.
+    for (other, node) in servers.nodes.iter().enumerate() {
+        let is_reached = other == index || node.redis.is_replica && index == servers.primary;
+        for (channel, message) in published.iter().filter(|_| is_reached) {
+            for (_, pipe) in node.subscribers.iter().filter(|(it, _)| it == channel) {
+                let frame = if node.tracking.is_enabled(pipe) { Frame::Push } else { Frame::Array };
+                pipe.send(frame(["message", channel, message].map(text).into()).encode());
+            }
         }
     }
+    let node = &mut servers.nodes[index];
     if node.redis.write_count > write_count {
         if chance(0.2) {
             node.snapshots.push(node.redis.data.clone());

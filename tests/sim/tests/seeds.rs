@@ -50,6 +50,12 @@ fn a_client_that_misses_a_sentinel_may_pause_again_when_a_replica_returns() {
     assert!(run(41_764_700_000_042).grants > 0);
 }
 
+/// In this history, a waiter stays subscribed on a primary that has become a replica.
+#[test]
+fn a_handover_reaches_a_waiter_through_a_demoted_primary() {
+    assert!(run(93_630_500_000_158).grants > 0);
+}
+
 #[test]
 fn sentinel_keeps_its_promises() {
     run_seeds(QUICK_SEEDS, Topology::Sentinel);
