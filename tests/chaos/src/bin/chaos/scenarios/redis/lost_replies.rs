@@ -80,9 +80,9 @@ fn released_owners(commands: &[Command]) -> HashSet<String> {
     let mut releasing = None;
     for command in commands {
         if !command.in_script {
-            // A release call has 11 words. The eighth is the owner value, and the last is a flag.
-            let value = command.words.get(7).filter(|_| command.words.len() == 11);
-            let is_release = command.words.last().is_some_and(|flag| flag == "0" || flag == "1");
+            // A release call has 12 words. The eighth is the owner value, and the eleventh is a flag.
+            let value = command.words.get(7).filter(|_| command.words.len() == 12);
+            let is_release = command.words.get(10).is_some_and(|flag| flag == "0" || flag == "1");
             let owner = value.and_then(|value| value.split(':').nth(1));
             releasing = owner.filter(|_| is_release).map(str::to_owned);
         } else if command.words.first().is_some_and(|word| word == "DEL") {
