@@ -6,6 +6,7 @@
 use super::acquire::LockSpec;
 use super::guard::LeaseGuard;
 use crate::config::settings::{BackendKind, Settings};
+use crate::config::slips::trim_blanks;
 use crate::error::{Error, ErrorKind, Result};
 use crate::limits::{MAX_DETACHED_BYTES, check_size};
 use crate::options::LockOptions;
@@ -68,7 +69,7 @@ impl LockSpec {
         let scope = scope(settings)?;
         check_size("the string of the detached lease", text.len(), MAX_DETACHED_BYTES)?;
         // The message leaves out the text, which may be any secret that was passed by mistake.
-        let detached = DetachedLease::decode(text).ok_or_else(|| {
+        let detached = DetachedLease::decode(trim_blanks(text)).ok_or_else(|| {
             Error::invalid("the string isn't a detached lease; pass the result of detach unchanged")
         })?;
         if detached.scope != scope {
