@@ -94,6 +94,7 @@ class RoundTripTest {
                 "preferQueryMode=extendedForPrepared",
                 "preferQueryMode=extendedCacheEverything",
                 "prepareThreshold=0&defaultRowFetchSize=1",
+                "prepareThreshold=-1",
                 "autosave=conservative",
                 "autosave=always&cleanupSavepoints=true");
     }
@@ -111,7 +112,7 @@ class RoundTripTest {
 
     @ParameterizedTest
     @ValueSource(strings = {"preferQueryMode=extended", "preferQueryMode=simple"})
-    void aConnectionOfHikariNeedsTwoRoundTrips(String mode) throws Exception {
+    void aConnectionOfHikariNeedsTwoRoundTripsAndOneForATimeout(String mode) throws Exception {
         try (Link link = new Link(direct);
                 HikariDataSource pool = new HikariDataSource()) {
             pool.setDataSource(source(link.listener.getLocalPort(), mode));
@@ -124,7 +125,7 @@ class RoundTripTest {
             // The driver prepares a statement at its fifth use.
             for (int i = 0; i < 16; i++) {
                 lock.runInTransaction(counted, i % 2 == 0 ? null : Support.HANG_TIMEOUT, Shop::sell);
-                assertEquals(2 + 1, link.takeTrips(), "sale " + i);
+                assertEquals(2 + 1 + i % 2, link.takeTrips(), "sale " + i);
             }
         }
         assertEquals(100 - 16, shop.stock());
@@ -132,7 +133,7 @@ class RoundTripTest {
 
     @ParameterizedTest
     @MethodSource("modes")
-    void theJoinedLimitEndsTheWaitForTheTableAndSparesTheBody(String mode) throws Exception {
+    void theLimitEndsTheWaitForTheTableAndSparesTheBody(String mode) throws Exception {
         try (Connection backup = direct.getConnection()) {
             backup.setAutoCommit(false);
             Shop.run(backup, "LOCK TABLE fencelock_fence");

@@ -97,10 +97,8 @@ public final class FencedTransaction {
         }
     }
 
+    /** Ignores {@code joinsNext}, because pgjdbc confuses two results with {@code prepareThreshold=-1}. */
     private String execute(Action action) throws SQLException {
-        if (action.joinsNext() && session instanceof JdbcSession jdbc && jdbc.canJoin()) {
-            return jdbc.executeJoined(action, machine.executed(null));
-        }
         return session.execute(action.sql(), action.values().toArray(String[]::new));
     }
 

@@ -1,6 +1,5 @@
 package dev.fencelock.jdbc;
 
-import dev.fencelock.NativeFence.Action;
 import dev.fencelock.UnsupportedException;
 import java.sql.Connection;
 import java.sql.DatabaseMetaData;
@@ -8,7 +7,6 @@ import java.sql.PreparedStatement;
 import java.sql.ResultSet;
 import java.sql.SQLException;
 import java.sql.Statement;
-import java.util.List;
 import java.util.Locale;
 
 /** Runs the statements of the fence on a JDBC connection. */
@@ -32,25 +30,6 @@ final class JdbcSession implements Fence.Session {
     @Override
     public boolean isInTransaction() throws SQLException {
         return !connection.isClosed() && !connection.getAutoCommit();
-    }
-
-    /** Returns true if several statements can share a round trip. */
-    boolean canJoin() throws SQLException {
-        return Wrappers.isPlainPostgresql(connection);
-    }
-
-    /** Runs two statements in one round trip, and returns the first value of the second one. */
-    String executeJoined(Action first, Action second) throws SQLException {
-        try (PreparedStatement statement = connection.prepareStatement(first.sql() + "; " + second.sql())) {
-            int index = 0;
-            for (Action action : List.of(first, second)) {
-                for (String value : action.values()) {
-                    statement.setString(++index, value);
-                }
-            }
-            statement.execute();
-            return statement.getMoreResults() ? firstValue(statement) : null;
-        }
     }
 
     @Override
