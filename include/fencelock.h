@@ -369,7 +369,7 @@ void fencelock_error_free(fencelock_error *err);
 void fencelock_client_options_free(fencelock_client_options *options);
 
 /**
- * Sets the timeout for the first connection, also within a lazy client's acquire.
+ * Sets the timeout for the first connection. A lazy client's first acquire waits this long too.
  *
  * @param connect_timeout_ms Milliseconds; default 5000, allowed 1 to 3600000.
  */

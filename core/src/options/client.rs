@@ -98,11 +98,10 @@ impl ClientOptions {
         Self::default()
     }
 
-    /// Sets the timeout for the initial connection. Until a lazy client has connected, it also
-    /// limits how long an acquire waits for the backend.
+    /// Sets the timeout for the initial connection. Until a lazy client has connected, an acquire
+    /// waits at least this long, unless it would outwait its `min_hold`.
     ///
-    /// A slow lookup of a host name triples this timeout, and a lazy client's acquire then waits
-    /// until its own timeout.
+    /// A slow lookup of a host name triples this timeout.
     #[must_use]
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.connect_timeout = Some(timeout);
@@ -252,8 +251,9 @@ impl ClientOptions {
     /// Makes [`connect`](crate::Client::connect) return at once and defers connecting to the first
     /// request. Default `false`.
     ///
-    /// This helps a service that starts before its server. An acquire then waits for the server, up
-    /// to the connect timeout, and reports the errors that `connect` would have reported.
+    /// This helps a service that starts before its server. An acquire then waits for the server as
+    /// in any outage, and reports the errors that `connect` would have reported. Until its first
+    /// request, the client starts no thread.
     #[must_use]
     pub fn lazy(mut self, lazy: bool) -> Self {
         self.lazy = Some(lazy);

@@ -10,7 +10,7 @@ use crate::diagnostics::ADVICE;
 use crate::error::{Error, Result};
 use crate::protocol::lease::Limits;
 use crate::protocol::messages::NO_LIMIT;
-use crate::protocol::timeouts::job_wait;
+use crate::protocol::timeouts::{connect_wait, job_wait};
 
 /// A renewed lease needs no long ttl, so a longer one is probably meant in milliseconds.
 const LONGEST_USUAL_TTL: Duration = Duration::from_secs(3600);
@@ -46,6 +46,8 @@ pub struct LockOptions {
     pub(crate) is_job: bool,
     /// The time for which a job waits for its answer, or zero. [`Self::validate`] sets it.
     pub(crate) job_wait: Duration,
+    /// The least time for which a call waits for its client's first connection.
+    pub(crate) connect_wait: Duration,
 }
 
 impl Default for LockOptions {
@@ -63,6 +65,7 @@ impl Default for LockOptions {
             group: None,
             is_job: false,
             job_wait: Duration::ZERO,
+            connect_wait: Duration::ZERO,
         }
     }
 }
@@ -212,6 +215,7 @@ impl LockOptions {
         if (self.is_job || !self.min_hold.is_zero()) && !settings.has_request_timeout {
             self.job_wait = job_wait(self.min_hold);
         }
+        self.connect_wait = connect_wait(settings.connect_timeout, self.min_hold);
         self.warn_once_about_long_ttl();
         Ok(self)
     }

@@ -13,8 +13,7 @@
 //!   again.
 //! - **A wait for room has a limit**, or the backlog of a slow server would only grow. The limit is
 //!   the caller's timeout, or [`MAX_TRY_WAIT`] for a try, but at least one request timeout.
-//! - A client that has never connected gives up after its connect timeout, unless a job has
-//!   found its server silent.
+//! - **A first connection is an outage like any other**, but gets at least [`connect_wait`].
 
 use std::time::Duration;
 
@@ -38,6 +37,16 @@ const MIN_JOB_WAIT: Duration = Duration::from_secs(5);
 /// instance's run could be over, and a grant would repeat the job.
 pub(crate) fn job_wait(min_hold: Duration) -> Duration {
     if min_hold.is_zero() { RETRY_TIME } else { min_hold.clamp(MIN_JOB_WAIT, RETRY_TIME) }
+}
+
+/// Returns the least time for which a call waits for its client's first connection. It ends with
+/// the cooldown, as [`job_wait`] does.
+pub(crate) fn connect_wait(connect_timeout: Duration, min_hold: Duration) -> Duration {
+    if min_hold.is_zero() {
+        connect_timeout
+    } else {
+        connect_timeout.min(min_hold.max(MIN_JOB_WAIT))
+    }
 }
 
 /// The state of one acquire's timeouts.
@@ -90,7 +99,6 @@ impl Timeouts {
 
     /// Records a reply that tells this call to wait.
     pub(super) fn record_busy(&mut self) {
-        self.config.has_connected = true;
         (self.unanswered_since, self.outage) = (None, None);
     }
 
@@ -101,8 +109,6 @@ impl Timeouts {
         if let Some(left) = last_error.pause() {
             self.pause = self.pause.max(MAX_PAUSE).max(left);
         }
-        self.config.has_connected |=
-            last_error.is_missing_reply() && !self.config.job_wait.is_zero();
         self.outage = Some(Outage { start, is_recovering, last_error });
     }
 
@@ -117,7 +123,7 @@ impl Timeouts {
         if let Some(time) = contact.last_reply.filter(|&time| time >= since || is_current(time)) {
             let unanswered_since = self.unanswered_since.filter(|_| !contact.is_busy);
             self.unanswered_since = unanswered_since.map(|since| since.max(time));
-            (self.config.has_connected, self.outage) = (true, None);
+            self.outage = None;
         }
         if let Some(failure) = &contact.failure {
             self.record_failure(failure.duplicate(), now);
@@ -143,7 +149,7 @@ impl Timeouts {
 
     /// Returns the instant at which the acquire gives up, unless a reply arrives first.
     pub(super) fn end(&self) -> Instant {
-        let WaitConfig { timeout, connect_timeout, request_timeout, job_wait, .. } = self.config;
+        let WaitConfig { timeout, connect_timeout, request_timeout, min_wait, .. } = self.config;
         let is_recovering = self.outage.as_ref().is_some_and(|outage| outage.is_recovering);
         let outage_start = self.unanswered_since.or(self.outage.as_ref().map(|it| it.start));
         let end = match (timeout, outage_start.map(|start| start.plus(self.pause))) {
@@ -153,14 +159,7 @@ impl Timeouts {
             _ => self.caller_deadline(),
         };
         let Some(since) = self.unanswered_since else { return end };
-        let end = end.max(since.plus(job_wait));
-        let since = since.plus(self.pause);
-        let end = end.max(since.plus(request_timeout));
-        if self.config.has_connected || is_recovering {
-            end
-        } else {
-            end.min(since.plus(connect_timeout))
-        }
+        end.max(since.plus(min_wait.max(self.pause + request_timeout)))
     }
 
     /// Returns the error to fail with, if the acquire must give up.

@@ -107,7 +107,8 @@ async fn g4_a_lazy_client_waits_for_a_server_that_starts_later_slow() {
     server.kill();
     let options = options.connect_timeout(ms(300));
     let client = Client::connect_with(&server.url(), options.clone()).await.unwrap();
-    let error = expect_soon("an error", client.lock("a").unwrap().acquire()).await.unwrap_err();
+    let lock = client.lock("a").unwrap();
+    let error = expect_soon("an error", lock.acquire_timeout(ms(100))).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
     // An error in the URL is reported at once.
     let error = Client::connect_with("redis://127.0.0.1:1/?db=x", options).await.unwrap_err();

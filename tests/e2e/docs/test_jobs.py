@@ -166,9 +166,10 @@ def test_an_error_of_its_work_ends_a_node_leader(service: Service) -> None:
 def test_a_follower_outlasts_an_outage(service: Service, campaign: Callable[[], Process]) -> None:
     with socket.socket() as nothing:
         nothing.bind(("127.0.0.1", 0))
-        service.url = f"redis://127.0.0.1:{nothing.getsockname()[1]}/?fl.connect_timeout_ms=500"
+        service.url = f"redis://127.0.0.1:{nothing.getsockname()[1]}/"
         follower = campaign()
-        service.wait_for("warning", 2)
+        for attempt in 1, 2:  # each takes 30 s
+            service.wait_for("warning", attempt)
         follower.terminate()
         assert follower.wait(programs.LIMIT) == 0
 

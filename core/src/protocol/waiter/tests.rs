@@ -29,11 +29,10 @@ fn config(timeout: Option<Duration>) -> WaitConfig {
         ttl: TTL,
         schedule: PollSchedule::FAST,
         timeout,
-        has_connected: true,
         connect_timeout: ms(5_000),
         request_timeout: ms(2_000),
         retry_interval: ms(2_000),
-        job_wait: Duration::ZERO,
+        min_wait: Duration::ZERO,
     }
 }
 
@@ -287,15 +286,17 @@ fn the_first_attempt_gets_its_reply_whatever_the_timeout() {
 
 #[test]
 fn an_acquire_retries_until_its_timeout_or_for_30_seconds() {
-    for (timeout, has_connected, end) in [
-        (Some(ms(50)), true, 2_000),
-        (Some(ms(9_000)), true, 9_000),
-        (Some(ms(600_000)), true, 600_000),
-        (None, true, 30_000),
-        (Some(ms(600_000)), false, 5_000),
-        (None, false, 5_000),
+    for (timeout, min_wait, end) in [
+        (Some(ms(50)), 0, 2_000),
+        (Some(ms(9_000)), 0, 9_000),
+        (Some(ms(600_000)), 0, 600_000),
+        (None, 0, 30_000),
+        (Some(ms(50)), 5_000, 5_000),
+        (Some(ms(600_000)), 5_000, 600_000),
+        (None, 5_000, 30_000),
+        (None, 60_000, 60_000),
     ] {
-        let config = WaitConfig { has_connected, ..config(timeout) };
+        let config = WaitConfig { min_wait: ms(min_wait), ..config(timeout) };
         let mut wait = started(config, AcquireMode::Enqueue, 0.0);
         let action = wait.handle(transient_error(), at(1));
         assert_eq!(time_of_unavailable(&mut wait, action), at(end));

@@ -30,8 +30,8 @@ public final class ClientOptions {
     }
 
     /**
-     * Returns a copy with the timeout for the first connection, also within a lazy client's
-     * acquire.
+     * Returns a copy with the timeout for the first connection. A lazy client's first acquire
+     * waits at least this long.
      *
      * @param limit 1 ms to 1 h; 5 s by default
      * @return these options with this timeout

@@ -198,7 +198,7 @@ class SkipIfLockedTest {
 
     @Test
     void anUnreachableBackendIsNotASkip() {
-        String url = "fencelock.url=redis://127.0.0.1:1/?fl.connect_timeout_ms=200";
+        String url = "fencelock.url=redis://127.0.0.1:1/?fl.connect_timeout_ms=200&fl.request_timeout_ms=200";
         try (App cutOff = new App().beans(Jobs.class).set(url).start()) {
             assertThatThrownBy(cutOff.bean(Jobs.class)::optional).isInstanceOf(UnavailableException.class);
         }
