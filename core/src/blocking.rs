@@ -35,7 +35,12 @@ impl Client {
 
     /// As [`crate::Client::connect_with`].
     pub fn connect_with(url: &str, options: ClientOptions) -> Result<Self> {
-        Engine::current()?.block_on(crate::Client::connect_with(url, options)).map(Client)
+        match crate::Client::new_if_lazy(Some(url), &options)? {
+            Some(client) => Ok(Client(client)),
+            None => {
+                Engine::current()?.block_on(crate::Client::connect_with(url, options)).map(Client)
+            }
+        }
     }
 
     /// As [`crate::Client::from_env`].
@@ -45,7 +50,7 @@ impl Client {
 
     /// As [`crate::Client::from_env_with`].
     pub fn from_env_with(options: ClientOptions) -> Result<Self> {
-        Engine::current()?.block_on(crate::Client::from_env_with(options)).map(Client)
+        Self::connect_with(&crate::Client::url_from_env()?, options)
     }
 
     /// As [`crate::Client::lock`].
@@ -114,14 +119,18 @@ impl Client {
 
     /// As [`crate::Client::close`].
     pub fn close(&self) {
-        if let Ok(engine) = self.0.engine() {
+        if !self.0.close_if_unused()
+            && let Ok(engine) = self.0.engine()
+        {
             engine.block_on(self.0.close());
         }
     }
 
     /// As [`crate::Client::force_close`].
     pub fn force_close(&self) {
-        if let Ok(engine) = self.0.engine() {
+        if !self.0.close_if_unused()
+            && let Ok(engine) = self.0.engine()
+        {
             engine.block_on(self.0.force_close());
         }
     }

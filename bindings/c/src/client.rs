@@ -65,8 +65,12 @@ pub unsafe extern "C" fn fencelock_connect_with(
         let client = client.required("client", ptr::null_mut())?;
         let url = url.optional("url")?.map(str::to_owned);
         let options = options::of_client(options)?;
-        // Not on the caller's thread, where a broken connection could raise SIGPIPE.
-        client.write(pointer::from_arc(wait_on_runtime(OpenClient::connect(url, options))?)?);
+        let open = match OpenClient::new_if_lazy(url.as_deref(), &options)? {
+            Some(lazy) => lazy,
+            // Not on the caller's thread, where a broken connection could raise SIGPIPE.
+            None => wait_on_runtime(OpenClient::connect(url, options))?,
+        };
+        client.write(pointer::from_arc(open)?);
         Ok(())
     })
 }
@@ -87,7 +91,7 @@ pub unsafe extern "C" fn fencelock_client_close(
 ) -> fencelock_code {
     // SAFETY: see the header's preamble on output parameters.
     let err = unsafe { OutPtr::new(err) };
-    call(err, || wait(pointer::get(client.cast_const())?.close(false)))
+    call(err, || close(&pointer::get(client.cast_const())?, false))
 }
 
 /// Closes the client like fencelock_client_close(), and releases all its leases, even if their work
@@ -106,7 +110,11 @@ pub unsafe extern "C" fn fencelock_client_force_close(
 ) -> fencelock_code {
     // SAFETY: see the header's preamble on output parameters.
     let err = unsafe { OutPtr::new(err) };
-    call(err, || wait(pointer::get(client.cast_const())?.close(true)))
+    call(err, || close(&pointer::get(client.cast_const())?, true))
+}
+
+fn close(client: &std::sync::Arc<OpenClient>, force: bool) -> fencelock::Result<()> {
+    if client.close_if_unused() { Ok(()) } else { wait(client.close(force)) }
 }
 
 /// Returns true after fencelock_client_close() or fencelock_client_force_close().

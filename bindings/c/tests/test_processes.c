@@ -1,4 +1,5 @@
 /* Forks at any moment, and exits during any call. */
+#include <glob.h>
 #include <pthread.h>
 #include <signal.h>
 #include <stdatomic.h>
@@ -330,7 +331,25 @@ static void g7_exit_is_quick_and_quiet_and_releases(const void *backend) {
     fixture_teardown(&fixture);
 }
 
+/* A forked child begins with one thread, whatever the test's process has started. */
+static void g9_an_unused_lazy_client_starts_no_thread(const void *) {
+    pid_t child = fork();
+    if (child == 0) {
+        fencelock_error *err;
+        fencelock_client *client = must_connect("redis://127.0.0.1:1/?fl.lazy=true");
+        fencelock_lock_free(new_lock(client, "a"));
+        CHECK_OK(fencelock_client_close(client, &err));
+        fencelock_client_free(client);
+        glob_t threads;
+        CHECK_EQ(glob("/proc/self/task/*", 0, NULL, &threads), 0);
+        CHECK_EQ(threads.gl_pathc, 1);
+        exit_without_handlers();
+    }
+    check_child_succeeds(child);
+}
+
 void define_process_tests(void) {
+    TEST(SLOW, processes, g9_an_unused_lazy_client_starts_no_thread);
     TEST_EACH_BACKEND(SLOW, processes, g4_a_killed_holder_blocks_for_its_ttl_at_most);
     TEST_EACH_BACKEND(SLOW, processes, g9_a_child_touches_nothing_of_its_parent);
     TEST_EACH_BACKEND(SLOW, processes, g9_a_new_client_in_a_child_works);

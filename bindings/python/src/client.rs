@@ -6,6 +6,7 @@ use fencelock::option_table::{CLIENT, LOCK};
 use fencelock::{ClientOptions, LockOptions};
 use fencelock_shared::model::ToModel;
 use fencelock_shared::{CancelToken, OpenClient, panic};
+use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 
@@ -19,14 +20,18 @@ pub(crate) struct Client(pub(crate) Arc<OpenClient>);
 
 #[pymethods]
 impl Client {
+    /// Returns a lazy client at once, and otherwise the call that connects.
     #[staticmethod]
-    fn connect(url: &Bound<'_, PyAny>, given: &Bound<'_, PyDict>) -> Result<Call, CallError> {
+    fn connect(url: &Bound<'_, PyAny>, given: &Bound<'_, PyDict>) -> Result<Py<PyAny>, CallError> {
         let url = convert::maybe_text(url, "url")?;
         let mut options = ClientOptions::new().language("python");
         for option in given.iter().filter(|(_, value)| !value.is_none()) {
             options = convert::option(&CLIENT, options, option)?;
         }
-        Ok(Call::new(OpenClient::connect(url, options)))
+        Ok(match panic::catch(|| OpenClient::new_if_lazy(url.as_deref(), &options))? {
+            Some(client) => Client(client).into_py_any(given.py()),
+            None => Call::new(OpenClient::connect(url, options)).into_py_any(given.py()),
+        }?)
     }
 
     fn lock(
@@ -91,8 +96,10 @@ impl Client {
         Ok(Call::new(self.0.force_release_lease(convert::text(name, "name")?, token)))
     }
 
-    fn close(&self, force: bool) -> Call {
-        Call::new(self.0.close(force))
+    /// Returns the call that closes the client, unless nothing is left to do.
+    fn close(&self, force: bool) -> Option<Call> {
+        let is_done = (!force && self.0.is_closed()) || self.0.close_if_unused();
+        (!is_done).then(|| Call::new(self.0.close(force)))
     }
 
     #[getter]

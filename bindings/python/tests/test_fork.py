@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+import fencelock
 from conftest import server_url
 from support import Program
 
@@ -387,3 +388,33 @@ with client.lock(name):
     assert_child_succeeds(pid)
 """
     run(code, redis_url, name)
+
+
+@pytest.mark.parametrize("scheme", ["redis", "mongodb", "zookeeper"])
+def test_g9_an_unused_lazy_client_starts_no_thread(scheme: str, name: str) -> None:
+    code = """
+import asyncio, os, sys, warnings, fencelock
+warnings.simplefilter("error")
+url, name = sys.argv[1:]
+
+async def start_and_stop():
+    async with await fencelock.connect_async(url, lazy=True) as unused:
+        pass
+    return unused
+
+with fencelock.connect(url, lazy=True) as closed:
+    pass
+assert closed.closed and asyncio.run(start_and_stop()).closed
+client = fencelock.connect(url, lazy=True)
+lock = client.lock(name)
+assert not client.stats() and len(os.listdir("/proc/self/task")) == 1
+if os.fork() == 0:
+    lock.acquire().release()
+    os._exit(0)
+assert os.wait()[1] == 0
+lock.acquire()
+"""
+    with Program(code, server_url(scheme), name) as program:
+        program.end()
+    with fencelock.connect(server_url(scheme)) as client:
+        assert client.inspect(name).state == "free", "the exit releases"

@@ -106,3 +106,19 @@ fn a_first_connection_in_a_shortage_does_not_harm_later_ones() {
         sleep(ms(100));
     }
 }
+
+#[test]
+fn g9_an_unused_lazy_client_needs_no_thread() {
+    let Ok(url) = std::env::var(CASE_VARIABLE) else {
+        return assert_passes("g9_an_unused_lazy", "127.0.0.1:1/?fl.lazy=true", &Proxy::to(1));
+    };
+    let threads = || std::fs::read_dir("/proc/self/task").unwrap().count();
+    let before = threads();
+    for scheme in ["redis", "redis-cluster", "mongodb", "zookeeper"] {
+        let client = Client::connect(&format!("{scheme}://{url}")).unwrap();
+        let lock = client.lock("a").unwrap();
+        client.close();
+        assert_eq!(lock.try_acquire().unwrap_err().kind().code(), "CLOSED");
+    }
+    assert_eq!(threads(), before);
+}

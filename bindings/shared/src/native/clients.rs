@@ -12,7 +12,7 @@ use crate::runtime::{self, Runtime};
 /// [`operation`](crate::operation) has its operations.
 pub struct OpenClient {
     client: Client,
-    /// The id of the process that closes the client at its exit.
+    /// The id of the process that closes the client at its exit, or 0.
     registered_pid: AtomicU32,
 }
 
@@ -36,12 +36,29 @@ impl OpenClient {
         Ok(open)
     }
 
+    /// Returns the client if it is lazy. Unlike [`connect`](Self::connect), this starts no thread,
+    /// so a host that can fork calls it first.
+    ///
+    /// # Errors
+    ///
+    /// As [`connect`](Self::connect).
+    pub fn new_if_lazy(url: Option<&str>, options: &ClientOptions) -> Result<Option<Arc<Self>>> {
+        runtime::check_open()?;
+        let client = Client::new_if_lazy(url, options)?;
+        Ok(client.map(|client| Arc::new(OpenClient { client, registered_pid: AtomicU32::new(0) })))
+    }
+
+    /// Closes the client and returns true if this process has never used it. This starts no thread.
+    pub fn close_if_unused(&self) -> bool {
+        self.client.close_if_unused()
+    }
+
     pub(crate) fn core(&self) -> &Client {
         &self.client
     }
 
-    /// Makes sure that the exit of this process closes the client. A forked child may have
-    /// inherited the client, so call this before each acquire.
+    /// Makes sure that the exit of this process closes the client. The client may be lazy, or
+    /// come from the parent process, so call this before each acquire.
     ///
     /// # Errors
     ///
