@@ -3,7 +3,6 @@
 use fencelock::{CallTimeout, Client, Error, ErrorKind, Lease, LockOptions};
 use tokio::sync::oneshot;
 
-use crate::connect;
 use crate::exit::CliError;
 use crate::options::WaitOptions;
 use crate::system::{Signal, Signals};
@@ -15,18 +14,6 @@ pub(crate) enum AcquireOutcome {
     Busy(Error),
     /// A signal ended the wait. Nothing is left behind.
     Interrupted(Signal),
-}
-
-/// Connects, unless a signal arrives first.
-pub(crate) async fn connect_or_interrupt(
-    url: &str,
-    signals: &mut Signals,
-) -> Result<Result<Client, Signal>, CliError> {
-    tokio::select! {
-        biased;
-        signal = signals.next_fatal() => Ok(Err(signal)),
-        client = connect::connect(url) => client.map(Ok),
-    }
 }
 
 pub(crate) async fn acquire(

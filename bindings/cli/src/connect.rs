@@ -39,7 +39,16 @@ pub(crate) fn url(option: Option<String>) -> Result<String, CliError> {
 
 /// Connects to the backend with one handshake, and with the login from the environment.
 pub(crate) async fn connect(url: &str) -> Result<Client, CliError> {
-    let mut options = ClientOptions::new().language("shell");
+    connect_with(url, ClientOptions::new()).await
+}
+
+/// Leaves the connection to the first acquire, which waits for the server as long as in an outage.
+pub(crate) async fn connect_lazily(url: &str) -> Result<Client, CliError> {
+    connect_with(url, ClientOptions::new().lazy(!has_scheme(url, "file"))).await
+}
+
+async fn connect_with(url: &str, options: ClientOptions) -> Result<Client, CliError> {
+    let mut options = options.language("shell");
     // `file:` has no login, so the variables must be meant for other commands of this shell.
     if !has_scheme(url, "file") {
         options = options

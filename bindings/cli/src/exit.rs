@@ -26,7 +26,7 @@ pub(crate) const NOT_FOUND: u8 = 127;
 /// The exit codes that only `run` has, for `--help` and the manual.
 pub(crate) const RUN_EXIT_CODES: &[(&str, &str)] = &[
     ("0 to 255", "the exit code of the command; 128 + n if signal n ended it"),
-    ("75", "the lock was lost or reached --max-hold, and the command was stopped"),
+    ("75", "the lock was lost, was expiring or reached --max-hold, and the command was stopped"),
     ("76", "the command succeeded, but the lock was lost before the release"),
     ("126", "the command was found but cannot be executed"),
     ("127", "the command was not found"),

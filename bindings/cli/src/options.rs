@@ -50,7 +50,9 @@ pub(crate) enum Command {
     /// it releases the lock.
     ///
     /// If the lock is lost or reaches --max-hold, the command and all processes that it started get
-    /// TERM, and KILL after --grace.
+    /// TERM, and KILL after --grace. If renewals fail, they get TERM one --grace before the lease
+    /// expires, but at most a sixth of --ttl before, and KILL when it expires. A command therefore
+    /// only survives outages of under a third of --ttl.
     Run(Run),
     /// List the locks that have holders or waiters
     Ls(Ls),
@@ -111,7 +113,7 @@ pub(crate) struct WaitOptions {
     nonblock: bool,
 
     /// Fail if the lock is not acquired within SECS. 0.5 is half a second, and 0 is the same as -n.
-    /// The wait begins after connecting, so an unreachable server still fails with exit code 69
+    /// That includes the wait for an unreachable server, which ends with exit code 69
     #[arg(short, long, visible_alias = "timeout", value_name = "SECS", value_parser = time::parse, allow_hyphen_values = true)]
     wait: Option<Duration>,
 
@@ -136,7 +138,7 @@ pub(crate) struct Run {
     /// Time until a lock expires without renewal. After a crash, waiters wait this long. TIME is
     /// a number with ms, s, m, h, d or no unit (seconds)
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = time::parse, allow_hyphen_values = true)]
-    ttl: Duration,
+    pub(crate) ttl: Duration,
 
     /// Stop the job after holding the lock for this long (at least 100ms). The lock stays held
     /// until the job has ended, which can take another --grace
@@ -162,8 +164,8 @@ pub(crate) struct Run {
     limit: Option<u32>,
 
     /// Grace period before KILL, for the processes that outlive a signalled command, and for the
-    /// whole job at --max-hold or a loss. After a loss, another program may hold the lock during
-    /// this time, and only the token protects your data
+    /// whole job at --max-hold or a loss. It ends early if the lease expires. After a sudden loss,
+    /// another program may hold the lock during this time, and only the token protects your data
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = time::parse, allow_hyphen_values = true)]
     pub(crate) grace: Duration,
 

@@ -6,22 +6,23 @@ use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
 use fencelock::{Client, ErrorKind, Lease};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::acquire::{AcquireOutcome, acquire, connect_or_interrupt};
+use crate::acquire::{AcquireOutcome, acquire};
+use crate::connect::connect_lazily;
 use crate::exit::{self, CliError, Exit};
 use crate::options::Run;
 use crate::system::{Child, Signals, exit_for, stop, watch};
 use crate::{output, time};
 
+/// The time before the lease's deadline at which the job gets KILL, because timers fire late.
+const KILL_LEAD: Duration = Duration::from_millis(20);
+
 pub(crate) async fn run(url: &str, options: Run) -> Result<Exit, CliError> {
     options.argv()?;
     options.check_max_hold()?;
-    let mut signals = Signals::listen().map_err(|e| CliError::system("signals", e))?;
-    let client = match connect_or_interrupt(url, &mut signals).await? {
-        Ok(client) => client,
-        Err(signal) => return Ok(Exit::Signal(signal)),
-    };
+    let signals = Signals::listen().map_err(|e| CliError::system("signals", e))?;
+    let client = connect_lazily(url).await?;
     let end = acquire_and_run(&client, &options, signals).await;
     client.close_at_exit().await;
     end
@@ -62,24 +63,30 @@ async fn acquire_and_run(
             return Err(error);
         }
     };
+    let term_lead = term_lead(options, &lease);
     let must_stop = async || match max_hold_end {
-        Some(end) => drop(timeout_at(end, lease.lost()).await),
-        None => lease.lost().await,
+        Some(end) => drop(timeout_at(end, expires_within(&lease, term_lead)).await),
+        None => drop(expires_within(&lease, term_lead).await),
     };
     match watch(&mut child, must_stop, &mut signals, options.grace).await? {
         ChildOutcome::Exited(status) => release(&lease, exit_for(&child, status)).await,
         ChildOutcome::MustStop => {
-            let loss = lease.check().err();
+            let (loss, name) = (lease.check().err(), &options.name);
             let reason = match &loss {
                 Some(error) => error.to_string(),
-                None => format!(
-                    "lock {:?}: the lease has reached its --max-hold of {}",
-                    options.name,
+                None if max_hold_end.is_some_and(|end| end <= Instant::now()) => format!(
+                    "lock {name:?}: the lease has reached its --max-hold of {}",
                     time::format(options.max_hold.unwrap_or_default())
                 ),
+                None => format!("lock {name:?}: renewals fail, so the lease is about to expire"),
             };
             let report = output::report_in_background(&format!("{reason}; stopping the command"));
-            stop(&mut child, &mut signals, options.grace).await?;
+            // After a sudden loss, a KILL comes too late to prevent an overlap.
+            let is_expiring = async { loss.is_none() && expires_within(&lease, KILL_LEAD).await };
+            tokio::select! {
+                stopped = stop(&mut child, &mut signals, options.grace) => stopped?,
+                true = is_expiring => stop(&mut child, &mut signals, Duration::ZERO).await?,
+            }
             report.wait();
             let end = Exit::Code(exit::LOST);
             if loss.is_none() { release(&lease, end).await } else { Ok(end) }
@@ -87,9 +94,29 @@ async fn acquire_and_run(
     }
 }
 
+/// Returns the time before the deadline at which the job gets TERM, which Windows lacks.
+fn term_lead(options: &Run, lease: &Lease) -> Duration {
+    let grace = if cfg!(windows) { Duration::ZERO } else { options.grace };
+    // A session of ZooKeeper can be much shorter than the ttl, and the time left shows that.
+    grace.max(KILL_LEAD).min(options.ttl / 6).min(lease.remaining() / 4)
+}
+
+/// Waits until the lease has at most `lead` left. Returns false if the lease is lost earlier.
+async fn expires_within(lease: &Lease, lead: Duration) -> bool {
+    loop {
+        let (started, wait) = (Instant::now(), lease.remaining().saturating_sub(lead));
+        if wait.is_zero() {
+            return true;
+        }
+        if timeout(wait, lease.lost()).await.is_ok() {
+            return started.elapsed() >= wait;
+        }
+    }
+}
+
 pub(crate) enum ChildOutcome {
     Exited(ExitStatus),
-    /// The lock is lost, or has reached `--max-hold`.
+    /// The lease is lost, is about to expire, or has reached `--max-hold`.
     MustStop,
 }
 

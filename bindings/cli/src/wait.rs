@@ -10,7 +10,8 @@ use fencelock::{Client, LockOptions};
 use fencelock_shared::model::to_millis;
 use serde::Serialize;
 
-use crate::acquire::{AcquireOutcome, acquire, connect_or_interrupt};
+use crate::acquire::{AcquireOutcome, acquire};
+use crate::connect::connect_lazily;
 use crate::exit::{CliError, Exit, SUCCESS};
 use crate::options::Wait;
 use crate::output;
@@ -25,11 +26,8 @@ struct WaitReport<'a> {
 }
 
 pub(crate) async fn wait(url: &str, options: &Wait) -> Result<Exit, CliError> {
-    let mut signals = Signals::listen().map_err(|e| CliError::system("signals", e))?;
-    let client = match connect_or_interrupt(url, &mut signals).await? {
-        Ok(client) => client,
-        Err(signal) => return Ok(Exit::Signal(signal)),
-    };
+    let signals = Signals::listen().map_err(|e| CliError::system("signals", e))?;
+    let client = connect_lazily(url).await?;
     let end = acquire_and_release(&client, options, signals).await;
     client.close_at_exit().await;
     end

@@ -40,7 +40,7 @@ pub(super) async fn wind_down(
     Ok(())
 }
 
-/// Stops the command and all processes that it started, after a loss or at `--max-hold`.
+/// Stops the command and all processes that it started, with TERM and then KILL. Cancel-safe.
 pub(crate) async fn stop(
     child: &mut Child,
     signals: &mut Signals,

@@ -14,6 +14,7 @@ mod leftovers;
 mod loss;
 mod messages;
 mod other_tools;
+mod outages;
 mod readme;
 #[cfg(target_os = "linux")]
 mod sandbox;

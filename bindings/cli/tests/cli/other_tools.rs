@@ -46,7 +46,7 @@ fn a_timeout_has_an_exit_code_of_its_own() {
     fixture.run(&["run", "-w", "0.2", &name, "true"]).assert_failed(1, "not acquired");
     assert_eq!(holder.end().code(), 0);
     let mut nowhere = Fixture::file();
-    nowhere.url = "redis://127.0.0.1:1/".to_owned();
+    nowhere.url = "redis://127.0.0.1:1/?fl.connect_timeout_ms=200&fl.request_timeout_ms=200".into();
     assert_eq!(nowhere.run(&["run", "-w", "0.2", &name, "true"]).code(), 69);
 }
 
