@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { execFileSync, spawnSync } from 'node:child_process'
-import { cpSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
+import { cpSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
-import { join, resolve } from 'node:path'
+import { dirname, join, resolve } from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
 import * as fencelock from '../index.mjs'
 import { directory, onEach, SHARED, SLOW, TSC, test, waitUntil } from './support.mjs'
@@ -61,7 +61,18 @@ test('an unsupported platform gets an error that lists the supported ones', () =
 })
 
 test("a platform that wasn't built gets an error with the cure", () => {
-  assert.throws(() => loadOn('win32', 'x64'), /binary for win32-x64-msvc; run `npm run build`/)
+  assert.throws(() => loadOn('win32', 'x64'), /binary for win32-x64-msvc.* run `npm run build`/)
+})
+
+test('a bundle without the binary gets an error that names bundling', (t) => {
+  const outfile = join(directory(t), 'dist/bundle.cjs')
+  const entryPoints = [join(HERE, 'lib/index.js')]
+  const options = { entryPoints, outfile, bundle: true, platform: 'node' }
+  require('esbuild').buildSync({ ...options, loader: { '.node': 'copy' } })
+  for (const file of readdirSync(dirname(outfile)).filter(isNative)) {
+    rmSync(join(dirname(outfile), file))
+  }
+  assert.throws(() => require(outfile), /If you bundle your service/)
 })
 
 const NO_PERMISSIONS = process.platform !== 'linux' && 'needs Linux'
