@@ -154,6 +154,11 @@ export interface TransactionOptions {
   evictStale?: boolean
   /** The isolation level, for a pool. An adapter chooses the level in its `begin`. */
   isolation?: 'read committed' | 'repeatable read' | 'serializable'
+  /**
+   * If `true`, a call that begins in another body on the same target gets its own connection and
+   * transaction. Set it in work that a shared queue may run for several requests.
+   */
+  separate?: boolean
 }
 
 /**
@@ -343,8 +348,8 @@ export class Lock {
    *
    * The lock must be exclusive, and may have several names. It is free when the call returns.
    *
-   * A call inside the body with other names and the same target joins the transaction. Such calls
-   * run one after another, and if one of them throws, the whole transaction rolls back.
+   * A call inside the body with other names and the same target rejects with InvalidArgumentError.
+   * Pass the body's `tx` as its target to join, or set {@link TransactionOptions.separate}.
    *
    * A call inside the body with one of the same names is independent, and waits for the commit.
    * Without a timeout, it rejects with LockTimeoutError if the body still runs after 5 s. To
@@ -373,6 +378,16 @@ export class Lock {
   transaction<T, Connection = any>(
     pool: Pool,
     body: TransactionBody<Connection, T>,
+    options?: TransactionOptions,
+  ): Promise<T>
+
+  /**
+   * Joins the transaction of the running body that received `tx`. Such calls run one after another,
+   * and if one of them throws, the whole transaction rolls back.
+   */
+  transaction<T, Tx extends object>(
+    tx: Tx & { dialect?: object },
+    body: TransactionBody<Tx, T>,
     options?: TransactionOptions,
   ): Promise<T>
 
@@ -485,6 +500,16 @@ export class Lease implements AsyncDisposable, Disposable {
   transaction<T, Connection = any>(
     pool: Pool,
     body: TransactionBody<Connection, T>,
+    options?: TransactionOptions,
+  ): Promise<T>
+
+  /**
+   * Joins the transaction of the running body that received `tx`. Such calls run one after another,
+   * and if one of them throws, the whole transaction rolls back.
+   */
+  transaction<T, Tx extends object>(
+    tx: Tx & { dialect?: object },
+    body: TransactionBody<Tx, T>,
     options?: TransactionOptions,
   ): Promise<T>
 

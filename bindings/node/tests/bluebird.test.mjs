@@ -44,7 +44,7 @@ withBluebird("a failed BEGIN rejects with the driver's error", async (found) => 
 
 withBluebird('a commit with a nested call resolves and releases', async (found) => {
   const { pool, client, lock, sold } = found
-  await lock.transaction(pool, () => client.lock('inner').transaction(pool, sell))
+  await lock.transaction(pool, (tx) => client.lock('inner').transaction(tx, sell))
   assert.deepEqual([await sold(), await client.list()], [1, []])
 })
 

@@ -29,9 +29,9 @@ test("g11: a stale lease isn't replaced in its successor's transaction", async (
   const { pool, client, lock } = await shop(t, 'postgresql')
   const stale = await client.lock('b').acquire()
   await client.forceRelease('b')
-  const body = async () => {
-    await client.lock('b').transaction(pool, sell)
-    await stale.transaction(pool, notEntered)
+  const body = async (tx) => {
+    await client.lock('b').transaction(tx, sell)
+    await stale.transaction(tx, notEntered)
   }
   await assert.rejects(lock.transaction(pool, body), { code: 'LOST' })
 })
@@ -84,7 +84,7 @@ test('a hook of lease.transaction uses that lease, as its timeout says', async (
     assert.equal(await lease.transaction(pool, sell), lease)
   })
   await lease.transaction(target, () => {})
-  await client.lock('outer').transaction(target, () => lease.transaction(target, () => {}))
+  await client.lock('outer').transaction(target, (tx) => lease.transaction(tx, () => {}))
   assert.equal(await sold(), 2)
   await lease.release()
 })
@@ -96,9 +96,9 @@ test("a hook and its own hook borrow a nested call's lease", async (t) => {
   const borrow = (target) => async () =>
     assert.equal(await lock.transaction(target, sell, { timeout: 20_000 }), nested)
   const target = withHook(found, borrow(withHook(found, borrow(pool))))
-  await client.lock('outer').transaction(target, async () => {
-    nested = await lock.transaction(target, sell)
-    await nested.transaction(target, sell)
+  await client.lock('outer').transaction(target, async (tx) => {
+    nested = await lock.transaction(tx, sell)
+    await nested.transaction(tx, sell)
   })
   assert.deepEqual([await sold(), nested.held], [4, false])
 })

@@ -45,7 +45,7 @@ test('g11: a body that returns a generator or an Observable commits nothing', as
   const forms = [
     (body) => lock.transaction(pool, body),
     (body) => lock.using(async (lease) => void (await lease.transaction(pool, body))),
-    (body) => lock.transaction(pool, async () => void (await other.transaction(pool, body))),
+    (body) => lock.transaction(pool, async (tx) => void (await other.transaction(tx, body))),
   ]
   const results = [
     [function* () {}, /generator/],
@@ -76,9 +76,9 @@ onEachDatabase('concurrent nested calls take turns in the outer transaction', as
 
 onEachDatabase('a nested name is fenced and held until the commit', async (found) => {
   const { pool, client, sold } = found
-  const body = async () => {
-    await client.lock('b').transaction(pool, buy)
-    await client.lockAll(['b', 'c']).transaction(pool, buy)
+  const body = async (tx) => {
+    await client.lock('b').transaction(tx, buy)
+    await client.lockAll(['b', 'c']).transaction(tx, buy)
     assert.equal(await isFree(client.lock('b')), false)
   }
   await client.lock('a').transaction(pool, body, { isolation: 'read committed' })
@@ -89,8 +89,8 @@ onEachDatabase('a nested name is fenced and held until the commit', async (found
 
 onEachDatabase('g11: a name is fenced again after a savepoint has undone it', async (found) => {
   const { pool, client, lock } = found
-  const nested = (body) => client.lock('b').transaction(pool, body)
   const body = async (connection) => {
+    const nested = (body) => client.lock('b').transaction(connection, body)
     await connection.query('SAVEPOINT a')
     await nested(() => {})
     await connection.query('ROLLBACK TO SAVEPOINT a')
@@ -107,7 +107,7 @@ onEachDatabase("g11: a nested body can't undo its own fence", async (found) => {
   const { pool, client, lock, sold } = found
   const body = async (connection) => {
     await connection.query('SAVEPOINT a')
-    await client.lock('b').transaction(pool, async (connection) => {
+    await client.lock('b').transaction(connection, async () => {
       await connection.query('ROLLBACK TO SAVEPOINT a')
       await buy(connection)
     })
@@ -118,7 +118,7 @@ onEachDatabase("g11: a nested body can't undo its own fence", async (found) => {
 })
 
 onEachDatabase('g11: a nested name is rejected under a snapshot', async ({ pool, client }) => {
-  const body = () => client.lock('b').transaction(pool, notEntered)
+  const body = (tx) => client.lock('b').transaction(tx, notEntered)
   const outer = client.lock('a').transaction(pool, body, { isolation: 'repeatable read' })
   await assert.rejects(outer, { code: 'INVALID_ARGUMENT', message: /snapshot.*lockAll/ })
 })
@@ -127,14 +127,14 @@ test('g11: a caught error of a nested call prevents the commit', async (t) => {
   const { pool, client, lock, sold } = await shop(t, 'postgresql')
   const catching = (nested) => async (connection, lease) => {
     await connection.query(SELL)
-    await assert.rejects(nested(lease))
+    await assert.rejects(nested(lease, connection))
   }
   const throwing = (lease) =>
     lease.transaction(pool, () => Promise.reject(new RangeError('declined')))
   await assert.rejects(lock.transaction(pool, catching(throwing)), unfenced(/nested call failed/))
 
   await pool.query("INSERT INTO fencelock_fence VALUES ('b', 9000000000000000000)")
-  const overtaken = () => client.lock('b').transaction(pool, notEntered)
+  const overtaken = (_, tx) => client.lock('b').transaction(tx, notEntered)
   await assert.rejects(lock.transaction(pool, catching(overtaken)), { code: 'LOST' })
   assert.equal(await sold(), 0)
   assert.equal(await isFree(client.lock('b')), true)
@@ -144,7 +144,7 @@ test('the outer call survives a nested call that gets no lock', async (t) => {
   const { pool, client, lock, sold } = await shop(t, 'postgresql')
   await client.lock('b').acquire()
   await lock.transaction(pool, async (connection) => {
-    const nested = client.lock('b').transaction(pool, notEntered, { timeout: 0 })
+    const nested = client.lock('b').transaction(connection, notEntered, { timeout: 0 })
     await assert.rejects(nested, { code: 'TIMEOUT' })
     await buy(connection)
   })
@@ -164,7 +164,7 @@ test('a timeout ends the wait for an earlier nested call', async (t) => {
 
 test("the commit waits for a nested call that the body doesn't await", async (t) => {
   const { pool, client, lock, sold } = await shop(t, 'postgresql')
-  await lock.transaction(pool, () => void client.lock('b').transaction(pool, buy))
+  await lock.transaction(pool, (tx) => void client.lock('b').transaction(tx, buy))
   assert.equal(await sold(), 1)
 })
 
@@ -186,7 +186,7 @@ test("a nested fence that has to wait can't silently undo a query of the body", 
   const adapter = { ...plain, execute }
   const body = (tx) =>
     Promise.allSettled([
-      client.lock('b').transaction(adapter, notEntered),
+      client.lock('b').transaction(tx, notEntered),
       hasSavepoint.then(() => tx.query(SELL)),
     ])
   await assert.rejects(lock.transaction(adapter, body), { code: 'TIMEOUT', message: /lockAll/ })
@@ -241,4 +241,74 @@ test("g11: a hook's call with the same name doesn't free the lock before the com
     })
   await lock.transaction({ ...adapter, begin }, (next, lease) => buy(next).then(() => lease))
   assert.deepEqual([await ofHook, await sold(), await isFree(lock)], [true, 1, true])
+})
+
+onEachDatabase('g11: a call on the same target must say whether it joins', async (found) => {
+  const { pool, client, lock, sold } = found
+  const lease = await client.lock('c').acquire()
+  for (const target of [pool, plainAdapter(found)]) {
+    await lock.transaction(target, async (tx) => {
+      for (const source of [client.lock('b'), client.lockAll(['b', 'd']), lease]) {
+        await assert.rejects(source.transaction(target, notEntered), /To join.*separate: true/)
+      }
+      await buy(tx)
+    })
+  }
+  await lease.release()
+  assert.equal(await sold(), 1)
+})
+
+test("g11: a passed tx wins over another request's context", async (t) => {
+  const { pool, client, lock, sold } = await shop(t, 'postgresql')
+  const [queued, done] = [event(), event()]
+  const declined = client.lock('other request').transaction(pool, async () => {
+    done.resolve((await queued)())
+    await done
+    throw new RangeError('declined')
+  })
+  await lock.transaction(pool, async (tx) => {
+    const nested = (inner) => client.lock('c').transaction(inner, buy)
+    queued.resolve(() => client.lock('b').transaction(tx, nested))
+    await assert.rejects(declined, RangeError)
+    assert.deepEqual([await sold(), await isFree(client.lock('c'))], [0, false])
+  })
+  assert.equal(await sold(), 1)
+})
+
+test("g11: a kept tx doesn't join its connection's next transaction", async (t) => {
+  const { url, client, lock } = await shop(t, 'postgresql')
+  const pool = openPool(url, 1)
+  t.after(() => pool.end())
+  const isReused = event()
+  let late
+  await lock.transaction(pool, (tx) => {
+    late = isReused.then(() => client.lock('b').transaction(tx, notEntered))
+  })
+  await lock.transaction(pool, () => {
+    isReused.resolve()
+    return assert.rejects(late, { code: 'INVALID_ARGUMENT', message: /body that still runs/ })
+  })
+})
+
+test('a call that passes tx can neither re-enter nor run separately', async (t) => {
+  const { pool, client, lock } = await shop(t, 'postgresql')
+  await lock.transaction(pool, async (tx, lease) => {
+    await assert.rejects(lock.transaction(tx, notEntered), /call lease\.transaction/)
+    const both = client.lock('b').transaction(tx, notEntered, { separate: true })
+    await assert.rejects(both, /pass the pool or adapter/)
+    assert.equal(await lease.transaction(tx, (inner) => inner === tx), true)
+  })
+})
+
+test("a join from outside the body's context doesn't wait forever", async (t) => {
+  const { pool, client, lock } = await shop(t, 'postgresql')
+  await lock.transaction(pool, (tx) =>
+    client.lock('b').transaction(tx, async () => {
+      t.mock.timers.enable({ apis: ['setTimeout'] })
+      const queued = asOtherCaller(() => client.lock('c').transaction(tx, notEntered))
+      t.mock.timers.tick(5000)
+      t.mock.timers.reset()
+      await assert.rejects(queued, { code: 'TIMEOUT', message: /earlier nested call/ })
+    }),
+  )
 })

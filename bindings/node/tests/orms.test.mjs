@@ -156,8 +156,9 @@ const MISTAKES = {
   },
 
   async 'a nested call rolls back with the outer one'({ lock, target, sell }) {
-    const body = async (_, lease) => {
+    const body = async (tx, lease) => {
       await lease.transaction(target, sell)
+      await lease.transaction(tx, sell)
       throw new RangeError('declined')
     }
     await assert.rejects(lock.transaction(target, body), RangeError)

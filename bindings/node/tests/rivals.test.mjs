@@ -79,7 +79,7 @@ test('an awaited call ends with its timeout or its signal', async (t) => {
     const again = (lock) => lock.transaction(pool, notEntered, { timeout: 10 })
     await assert.rejects(again(lock), CURES)
     await assert.rejects(again(other.lock(lock.name)), CURES)
-    await client.lock('b').transaction(pool, () => assert.rejects(again(lock), CURES))
+    await client.lock('b').transaction(connection, () => assert.rejects(again(lock), CURES))
     const aborted = lock.transaction(pool, notEntered, { signal: AbortSignal.timeout(10) })
     await assert.rejects(aborted, { name: 'TimeoutError' })
     await connection.query(SELL)

@@ -362,6 +362,25 @@ def test_a_child_task_is_no_reentry(client: Client, name: str, dsn: str) -> None
     asyncio.run(main())
 
 
+def test_g11_a_queues_task_never_joins_the_request_that_started_it(
+    client: Client, name: str, dsn: str
+) -> None:
+    async def main() -> None:
+        async with asyncpg.create_pool(dsn, min_size=1) as pool:
+
+            async def queued() -> None:
+                async with client.lock(name + "/other").transaction(pool) as connection:
+                    await connection.execute(SELL)
+
+            with pytest.raises(KeyError):
+                async with client.lock(name).transaction(pool):
+                    await asyncio.create_task(queued())
+                    raise KeyError
+            assert await pool.fetchval(STOCK) == 99
+
+    asyncio.run(main())
+
+
 @pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
 def test_a_forked_child_is_no_reentry(client: Client, name: str) -> None:

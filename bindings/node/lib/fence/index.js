@@ -13,8 +13,8 @@
 
 const check = require('../arguments.js')
 const { runInNewTransaction } = require('./attempt.js')
-const { currentScope } = require('./block.js')
-const { runNested } = require('./nesting.js')
+const { blockOf, currentScope } = require('./block.js')
+const { join, runNested } = require('./nesting.js')
 const { newFence } = require('./statements.js')
 const { ISOLATION_LEVELS, adapterFor } = require('./targets.js')
 
@@ -23,18 +23,29 @@ const OPTIONS = {
   signal: check.signal,
   evictStale: check.flag,
   isolation: check.oneOf(ISOLATION_LEVELS),
+  separate: check.flag,
 }
 
 /** Runs `body` in a fenced transaction, under a lease from `source`. */
 async function transaction(source, target, body, options) {
-  const { timeout, signal, evictStale = false, isolation } = check.options(options, OPTIONS)
-  const adapter = adapterFor(target, isolation)
+  const {
+    timeout,
+    signal,
+    evictStale = false,
+    isolation,
+    separate,
+  } = check.options(options, OPTIONS)
+  const block = blockOf(target)
+  // An adapter may pass itself as `tx`, and then the target says nothing about joining.
+  const parent = block?.transaction.adapter.key === target ? undefined : block
+  const adapter = parent ? { isolation } : adapterFor(target, isolation)
   if (typeof body !== 'function') check.wrongType(body, 'body', 'a function')
   const fence = newFence(source, timeout, evictStale)
   signal?.throwIfAborted()
 
   const { enclosing, runInHook } = currentScope()
-  const call = { source, adapter, body, signal, evictStale, fence, enclosing }
+  const call = { source, adapter, body, signal, evictStale, fence, enclosing, separate }
+  if (parent) return join(call, parent)
   const run = enclosing.length === 0 ? runInNewTransaction : runNested
   return runInHook ? runInHook(call, run) : run(call)
 }

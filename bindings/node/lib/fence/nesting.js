@@ -1,6 +1,7 @@
 'use strict'
 
-// A call that begins in the body of another call. On the same target, it joins that transaction.
+// A call that begins in the body of another call. It joins that transaction if it passes the body's
+// `tx`, or uses the body's lease on the same target.
 //
 // A lock never re-enters, because an event handler or a timer looks the same as an awaited call.
 // Such a call gets its own transaction and waits for the lock, but not forever.
@@ -17,13 +18,35 @@ const HINT =
   "call lease.transaction on the body's lease, with the same target. To wait for the commit, " +
   "set a timeout and don't await the call in the body"
 
+/** Runs a call that passes a pool or an adapter. */
 function runNested(call) {
-  const { source, adapter, enclosing } = call
+  const { source, adapter, enclosing, separate } = call
   const parent = enclosing.find(
     (block) => block.acceptsCalls && block.transaction.adapter.key === adapter.key,
   )
-  if (parent === undefined || mustWait(source, enclosing, parent)) return runSeparately(call)
-  return parent.enqueue((turn) => runJoined(call, parent.transaction, turn))
+  if (separate || !parent || mustWait(source, enclosing, parent)) return runSeparately(call)
+  if (enclosing.some((block) => block.leases.includes(source.lease))) return join(call, parent)
+  throw new InvalidArgumentError(
+    `${source.label}: the call began in the body of a transaction on the same target, which may ` +
+      "be another request's. To join that transaction, pass the body's tx in place of the target. " +
+      'To run separately, pass the option { separate: true }',
+  )
+}
+
+/** Runs the call in the transaction of `parent`, after the calls that have joined it earlier. */
+function join(call, parent) {
+  const { source, separate } = call
+  const isInside = call.enclosing.includes(parent)
+  const enclosing = isInside ? call.enclosing : [parent]
+  if (separate || mustWait(source, enclosing, parent)) {
+    const what = separate
+      ? 'a call with tx joins its transaction. To run separately, pass the pool or adapter'
+      : "a lock can't re-enter. To join, call lease.transaction on the lease that has this name"
+    throw new InvalidArgumentError(`${source.label}: ${what}`)
+  }
+  // Without its context, the call may belong to the very call that it waits for.
+  const joined = { ...call, enclosing, parent, turnTimeout: isInside ? undefined : NESTED_TIMEOUT }
+  return parent.enqueue((turn) => runJoined(joined, parent.transaction, turn))
 }
 
 /** Returns true if an enclosing transaction has one of the names, and can't share its lease. */
@@ -85,10 +108,10 @@ async function runJoined(call, transaction, turn) {
   }
 }
 
-async function waitForTurn({ source, fence, signal }, turn) {
+async function waitForTurn({ source, fence, signal, turnTimeout }, turn) {
   const what = 'not acquired in time; an earlier nested call of the same body is still running'
   const wait = new Wait(signal)
-  wait.limit(fence.timeLeft(), () => timedOut(source, what))
+  wait.limit(fence.timeLeft() ?? turnTimeout, () => timedOut(source, what))
   await wait.until(turn)
 }
 
@@ -132,4 +155,4 @@ async function writeJoined(call, transaction, held) {
   return fence
 }
 
-module.exports = { runNested }
+module.exports = { join, runNested }

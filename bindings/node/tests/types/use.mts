@@ -51,8 +51,15 @@ const rows: { stock: number }[] = await both.transaction(shop, (tx) => tx.query(
   evictStale: true,
 })
 console.log(rows.length)
-// @ts-expect-error: an ORM needs an adapter
-lock.transaction(orm, () => {})
+const joined: { stock: number }[] = await lock.transaction(shop, async (tx) => {
+  await both.transaction(shop, () => {}, { separate: true })
+  return both.transaction(tx, (inner) => inner.query('SELECT 1'))
+})
+console.log(joined.length)
+// @ts-expect-error: an adapter needs all its members
+lock.transaction({ dialect: 'postgresql', begin: shop.begin }, () => {})
+// @ts-expect-error: a URL is no target
+lock.transaction('postgresql://db/', () => {})
 // @ts-expect-error: the body gets the adapter's transaction
 lock.transaction(shop, (tx) => tx.update())
 // @ts-expect-error: MongoDB has commands, not SQL
