@@ -80,7 +80,7 @@ asyncio.run(main())
 async def main():
     global lease, wait
     lease = await lock.acquire_async()
-    wait = lock.acquire_async()
+    wait = lock.acquire_async(timeout=600)
     wait.send(None)
     while not (await client.inspect_async(name)).queue:
         pass

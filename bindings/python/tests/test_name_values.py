@@ -3,13 +3,16 @@
 import array
 import asyncio
 import collections
+import dataclasses
 import datetime
 import enum
 import itertools
+import types
 from collections.abc import Iterator
 from typing import Any
 from unittest.mock import MagicMock
 
+import pydantic
 import pytest
 from werkzeug.local import LocalProxy
 
@@ -35,6 +38,22 @@ class Query:
 
     def __len__(self) -> int:
         return 2
+
+
+@dataclasses.dataclass
+class Cart:
+    id: int
+
+
+class Model(pydantic.BaseModel):
+    """Inherits a ``__str__`` that shows all fields."""
+
+    id: int
+
+
+@dataclasses.dataclass(frozen=True)
+class Key:
+    id: int
 
 
 @pytest.fixture
@@ -162,3 +181,52 @@ def test_a_deployment_can_lock_the_whole_text_next_to_the_new_names(local: Clien
     assert both([1, 2]) == ["1", "2", "[1, 2]"]
     assert both(Region.EU) == ["Region.EU", "eu"]
     assert both(7) == ["7"]
+
+
+@pytest.mark.parametrize("value", [Cart(7), Model(id=7), types.SimpleNamespace(id=7)], ids=repr)
+def test_g1_a_value_that_can_change_is_no_name(local: Client, value: object) -> None:
+    for field, given in [
+        *(("{value}", it) for it in (value, [value], Month(value, 1), LocalProxy(lambda: value))),
+        *(("{value!s}", it) for it in (value, (1, value))),
+        ("{value!r}", value),
+    ]:
+        with pytest.raises(InvalidArgument, match=r"can change.*\{order\.id\}"):
+            names(local, field, given)
+    assert names(local, "{value.id}", value) == ["7"]
+
+
+def test_a_frozen_value_and_known_containers_keep_their_text(local: Client) -> None:
+    for value in Key(7), bytearray(b"a"), Month([1], Key(7)):
+        assert names(local, "{value}", value) == [str(value)]
+
+
+@pytest.mark.parametrize("template", ["order/{id}", "order/{{id}}"])
+def test_g1_a_lock_object_is_either_a_template_or_a_plain_name(
+    local: Client, template: str
+) -> None:
+    def enter(manager: Any) -> None:
+        with manager:
+            pass
+
+    decorators: list[Any] = [
+        lambda lock: lock(lambda id: None),
+        lambda lock: lock.skip_if_locked(lambda id: None),
+        lambda lock: lock.transaction(MagicMock())(lambda id: None),
+    ]
+    plain_uses: list[Any] = [
+        enter,
+        lambda lock: enter(lock.transaction(MagicMock())),
+        lambda lock: lock.try_acquire().release(),
+        lambda lock: asyncio.run(lock.acquire_async()).release(),
+        lambda lock: lock.locked(),
+        lambda lock: asyncio.run(lock.locked_async()),
+    ]
+    for uses in itertools.product(decorators, plain_uses):
+        for first, second in uses, uses[::-1]:
+            lock, without_braces = local.lock(template), local.lock("order")
+            first(lock)
+            with pytest.raises(InvalidArgument, match="f-string"):
+                second(lock)
+            first(lock)
+            first(without_braces)
+            second(without_braces)

@@ -6,7 +6,7 @@ import sqlite3
 import threading
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AbstractContextManager, asynccontextmanager, closing
+from contextlib import AbstractContextManager, AsyncExitStack, asynccontextmanager, closing
 from typing import Annotated, Any
 from unittest.mock import MagicMock
 
@@ -40,6 +40,80 @@ def test_g10_a_wait_for_an_enclosing_block_raises_at_once(client: Client, kind: 
             with pytest.raises(InvalidArgument, match=r'"b".*for itself.*rlock'), inner(client):
                 raise AssertionError("the body must not run")
             assert client.lock("b").try_acquire() is None
+
+
+@pytest.mark.parametrize("kind", ["lock", "lock_all", "rlock", "reader", "permit"])
+def test_g10_a_nested_async_with_raises_at_once(client: Client, kind: str) -> None:
+    async def main(outer: Any, inner: Any) -> None:
+        async with outer, asyncio.timeout(HANG_TIMEOUT):
+            with pytest.raises(InvalidArgument, match=r'"b".*for itself.*rlock'):
+                async with inner:
+                    raise AssertionError("the body must not run")
+            assert await client.lock("b").try_acquire_async() is None
+
+    asyncio.run(main(BLOCKS[kind](client), client.lock("b")))
+    asyncio.run(main(client.lock("b"), BLOCKS[kind](client)))
+
+
+def test_g10_an_async_decorator_or_transaction_never_waits_for_itself(client: Client) -> None:
+    lock = client.lock("a")
+
+    @lock
+    async def helper() -> None: ...
+
+    async def main() -> None:
+        async with lock, asyncio.timeout(HANG_TIMEOUT):
+            for call in helper, lock.transaction(MagicMock())(helper):
+                with pytest.raises(InvalidArgument, match="for itself"):
+                    await call()
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("how", ["acquire", "lock_all", "stack"])
+def test_a_task_that_may_have_passed_its_lease_on_waits_and_warns_once(
+    client: Client, name: str, how: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def hold() -> Any:
+        if how == "stack":
+            await (stack := AsyncExitStack()).enter_async_context(client.lock(name))
+            return stack.aclose
+        lock = client.lock(name) if how == "acquire" else client.lock_all(["0", name])
+        return (await lock.acquire_async()).release_async
+
+    async def finish(release: Any) -> None:
+        await asyncio.to_thread(wait_until, lambda: client.inspect(name).queue)
+        await release()
+
+    async def main() -> None:
+        for _ in range(2):
+            worker = asyncio.create_task(finish(await hold()))
+            async with client.lock(name):
+                await worker
+
+    asyncio.run(asyncio.wait_for(main(), HANG_TIMEOUT))
+    assert caplog.text.count("this task waits for a lock that it holds") == 1
+
+
+def test_a_task_waits_for_another_task_without_a_warning(
+    client: Client, name: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    lock, reader = client.lock(name), client.lock(name, shared=True)
+
+    async def child() -> None:
+        async with lock:
+            pass
+
+    async def main() -> None:
+        async with lock:
+            task = asyncio.create_task(child())
+            await asyncio.to_thread(wait_until, lambda: client.inspect(name).queue)
+        await task
+        async with reader, reader:
+            pass
+
+    asyncio.run(asyncio.wait_for(main(), HANG_TIMEOUT))
+    assert not caplog.text
 
 
 def test_readers_and_permits_nest_until_no_room_is_left(client: Client) -> None:
