@@ -335,7 +335,6 @@ static void g7_exit_is_quick_and_quiet_and_releases(const void *backend) {
 static void g9_an_unused_lazy_client_starts_no_thread(const void *) {
     pid_t child = fork();
     if (child == 0) {
-        fencelock_error *err;
         fencelock_client *client = must_connect("redis://127.0.0.1:1/?fl.lazy=true");
         fencelock_lock_free(new_lock(client, "a"));
         CHECK_OK(fencelock_client_close(client, &err));
