@@ -1,7 +1,7 @@
 //! `memory:` – locks inside one process.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use super::{Backend, ReplyFuture};
@@ -10,6 +10,7 @@ use crate::config::url::BackendUrl;
 use crate::diagnostics::guarantees::{Guarantee, Safety};
 use crate::diagnostics::info::LockInfo;
 use crate::error::{Error, Result};
+use crate::mutex::Mutex;
 use crate::name::Name;
 use crate::protocol::messages::{
     AcquireMode, AcquireReply, LockRequest, Predecessor, ReleaseReply, RenewReply, Renewal,
@@ -47,7 +48,7 @@ impl MemoryBackend {
             shared_namespace(format!("{name}/{prefix}"))
         };
         let memory = MemoryBackend { namespace, client: ClientId::random() };
-        memory.namespace().env.clients.insert(memory.client, Arc::downgrade(events));
+        memory.namespace.lock().env.clients.insert(memory.client, Arc::downgrade(events));
         Ok(memory)
     }
 
@@ -61,27 +62,23 @@ impl MemoryBackend {
     ) -> ReplyFuture<ReleaseReply> {
         let owner = waiter.owner;
         ready_reply(
-            self.namespace().update_record(&waiter.name, |record, env| {
+            self.namespace.lock().update_record(&waiter.name, |record, env| {
                 record.release(owner, token, cooldown, env)
             }),
         )
-    }
-
-    fn namespace(&self) -> MutexGuard<'_, Namespace> {
-        self.namespace.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Drop for MemoryBackend {
     fn drop(&mut self) {
-        self.namespace().env.clients.remove(&self.client);
+        self.namespace.lock().env.clients.remove(&self.client);
     }
 }
 
 fn shared_namespace(key: String) -> Arc<Mutex<Namespace>> {
     static NAMESPACES: PerProcess<Mutex<HashMap<String, Arc<Mutex<Namespace>>>>> =
         PerProcess::new();
-    NAMESPACES.get().lock().unwrap_or_else(PoisonError::into_inner).entry(key).or_default().clone()
+    NAMESPACES.get().lock().entry(key).or_default().clone()
 }
 
 fn ready_reply<T: Send + 'static>(value: T) -> ReplyFuture<T> {
@@ -92,7 +89,8 @@ impl Backend for MemoryBackend {
     fn acquire(&self, waiter: &Arc<LockRequest>, mode: AcquireMode) -> ReplyFuture<AcquireReply> {
         let owner = Owner::new(waiter, self.client);
         ready_reply(
-            self.namespace()
+            self.namespace
+                .lock()
                 .update_record(&waiter.name, |record, env| record.acquire(owner, mode, env)),
         )
     }
@@ -119,13 +117,14 @@ impl Backend for MemoryBackend {
     fn transfer(&self, from: Predecessor, to: &Arc<LockRequest>) -> ReplyFuture<AcquireReply> {
         let owner = Owner::new(to, self.client);
         ready_reply(
-            self.namespace()
+            self.namespace
+                .lock()
                 .update_record(&to.name, |record, env| record.transfer(from, owner, env)),
         )
     }
 
     fn renew(&self, leases: Vec<Renewal>) -> ReplyFuture<Vec<Result<RenewReply>>> {
-        let mut namespace = self.namespace();
+        let mut namespace = self.namespace.lock();
         let renewed = leases.iter().map(|Renewal { waiter, ttl, .. }| {
             Ok(namespace
                 .update_record(&waiter.name, |record, env| record.renew(waiter.owner, *ttl, env)))
@@ -134,11 +133,11 @@ impl Backend for MemoryBackend {
     }
 
     fn inspect(&self, name: &Name) -> ReplyFuture<LockInfo> {
-        ready_reply(self.namespace().update_record(name, |record, env| record.info(name, env)))
+        ready_reply(self.namespace.lock().update_record(name, |record, env| record.info(name, env)))
     }
 
     fn list(&self) -> ReplyFuture<Vec<LockInfo>> {
-        let mut namespace = self.namespace();
+        let mut namespace = self.namespace.lock();
         let names: Vec<_> = namespace.locks.keys().cloned().collect();
         let mut infos: Vec<_> = names
             .iter()
@@ -150,12 +149,15 @@ impl Backend for MemoryBackend {
     }
 
     fn force_release(&self, name: &Name) -> ReplyFuture<bool> {
-        ready_reply(self.namespace().update_record(name, |record, env| record.force_release(env)))
+        ready_reply(
+            self.namespace.lock().update_record(name, |record, env| record.force_release(env)),
+        )
     }
 
     fn force_release_lease(&self, name: &Name, token: Token) -> ReplyFuture<bool> {
         ready_reply(
-            self.namespace()
+            self.namespace
+                .lock()
                 .update_record(name, |record, env| record.force_release_lease(token, env)),
         )
     }

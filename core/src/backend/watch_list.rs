@@ -4,12 +4,13 @@
 //! there. Other readers and permits change a lock too, so the reads of each name have a rate limit.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::Notify;
 
 use super::Watch;
+use crate::mutex::Mutex;
 use crate::name::Name;
 use crate::protocol::messages::Renewal;
 use crate::protocol::owner::OwnerId;
@@ -54,7 +55,7 @@ struct Listed(Arc<WatchList>, Name, OwnerId);
 impl Drop for Listed {
     fn drop(&mut self) {
         let Listed(list, name, owner) = &*self;
-        let mut state = list.state();
+        let mut state = list.state.lock();
         let Some(watched) = state.names.get_mut(name) else { return };
         watched.leases.remove(owner);
         watched.unread.remove(owner);
@@ -71,7 +72,7 @@ impl WatchList {
     /// Adds a lease and schedules a read of it alone, because the server may already have dropped it.
     pub(super) fn add(self: &Arc<Self>, lease: Renewal) -> Watch {
         let (name, owner, now) = (lease.waiter.name.clone(), lease.waiter.owner, Instant::now());
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let watched = state.names.entry(name.clone()).or_insert_with(|| WatchedName {
             leases: BTreeMap::new(),
             unread: BTreeSet::new(),
@@ -88,33 +89,33 @@ impl WatchList {
 
     /// Schedules a read of this name, if it is watched.
     pub(super) fn mark_changed(&self, name: &Name) {
-        self.state().schedule_read(name, Instant::now());
+        self.state.lock().schedule_read(name, Instant::now());
         self.changed.notify_one();
     }
 
     pub(super) fn names(&self) -> Vec<Name> {
-        self.state().names.keys().cloned().collect()
+        self.state.lock().names.keys().cloned().collect()
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.state().names.is_empty()
+        self.state.lock().names.is_empty()
     }
 
     #[cfg(feature = "redis")]
     pub(super) fn contains(&self, name: &Name) -> bool {
-        self.state().names.contains_key(name)
+        self.state.lock().names.contains_key(name)
     }
 
     /// Returns the watched leases of a name.
     #[cfg(feature = "mongodb")]
     pub(super) fn leases(&self, name: &Name) -> Vec<Renewal> {
-        let state = self.state();
+        let state = self.state.lock();
         state.names.get(name).into_iter().flat_map(|it| it.leases.values().cloned()).collect()
     }
 
     /// Returns the leases that a read of this name must cover, and true if it has no others.
     pub(super) fn take_unread(&self, name: &Name) -> (Vec<Renewal>, bool) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let Some(watched) = state.names.get_mut(name) else { return (Vec::new(), true) };
         let unread = std::mem::take(&mut watched.unread);
         let leases = unread.iter().filter_map(|owner| watched.leases.get(owner).cloned());
@@ -124,7 +125,7 @@ impl WatchList {
     /// Waits for the next names to read. Only one task may wait.
     pub(super) async fn next_reads(&self) -> Vec<Name> {
         loop {
-            let first = self.state().time_to_next_read(Instant::now());
+            let first = self.state.lock().time_to_next_read(Instant::now());
             match first {
                 None => self.changed.notified().await,
                 Some(Duration::ZERO) => break,
@@ -132,12 +133,7 @@ impl WatchList {
             }
         }
         sleep(READ_DELAY).await;
-        self.state().take_due_reads(Instant::now())
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        // No code under this lock can panic, so the data is intact.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().take_due_reads(Instant::now())
     }
 }
 

@@ -4,12 +4,13 @@
 //! derived when the statistics are read.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use crate::diagnostics::stats::{BUCKET_BOUNDS_MS, Bucket, Histogram, Protection, Stats};
 use crate::error::{Error, ErrorKind};
+use crate::mutex::Mutex;
 use crate::runtime::clock::Instant;
 
 /// The maximum number of groups with their own counters, each of which costs about 100 series in
@@ -120,7 +121,7 @@ impl ClientCounters {
 
     /// Records the part of a pause that follows all earlier ones.
     pub(crate) fn record_pause(&self, start: Instant, end: Instant) {
-        let (total, last_end) = &mut *self.pauses.lock().unwrap_or_else(PoisonError::into_inner);
+        let (total, last_end) = &mut *self.pauses.lock();
         *total += start.max(*last_end).until(end);
         *last_end = end.max(*last_end);
     }
@@ -128,7 +129,7 @@ impl ClientCounters {
     /// Adds these counters to the groups' statistics. A closed client lacks nothing, so that its
     /// alert ends.
     pub(crate) fn add_to(&self, groups: &mut [Stats], is_closed: bool) {
-        let (total, last_end) = *self.pauses.lock().unwrap_or_else(PoisonError::into_inner);
+        let (total, last_end) = *self.pauses.lock();
         let paused_time = total.saturating_sub(Instant::now().until(last_end));
         let is_off = |it| !is_closed && self.fallbacks[it as usize].load(Ordering::Relaxed) > 0;
         let unprotected = Protection::ALL.map(|it| (it.label(), is_off(it)));
@@ -201,7 +202,7 @@ impl GroupCounters {
     pub(crate) fn counters_for(&self, group: Option<&str>, name: &str) -> Arc<Counters> {
         let group =
             group.unwrap_or_else(|| name.split_once(['/', ':']).map_or("", |(group, _)| group));
-        let mut groups = self.groups();
+        let mut groups = self.0.lock();
         if let Some(counters) = groups.get(group) {
             return counters.clone();
         }
@@ -210,11 +211,7 @@ impl GroupCounters {
     }
 
     pub(crate) fn snapshot(&self) -> Vec<Stats> {
-        self.groups().iter().map(|(group, counters)| counters.snapshot(group)).collect()
-    }
-
-    fn groups(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, Arc<Counters>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().iter().map(|(group, counters)| counters.snapshot(group)).collect()
     }
 }
 

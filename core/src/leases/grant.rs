@@ -7,6 +7,7 @@ use super::client_inner::ClientInner;
 use super::counters::Counters;
 use super::held_lease::HeldLease;
 use super::local_queues::QueueEntry;
+use crate::mutex::Mutex;
 use crate::options::LockOptions;
 use crate::protocol::lease::{Event, LeaseMachine};
 use crate::protocol::messages::LockRequest;
@@ -54,7 +55,7 @@ impl ClientInner {
         }
         held.machine().outlasts_outage = !self.settings.restart_grace.is_zero();
         held.group = options.group.clone();
-        held.turn_entry = turn_entry.map(|entry| Some(entry).into());
+        held.turn_entry = turn_entry.map(|entry| Mutex::new(Some(entry)));
         let held = Arc::new(held);
         self.registry.add_lease(&held, now);
         // A revocation since the claim has only reached the previous lease.

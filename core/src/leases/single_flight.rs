@@ -2,12 +2,13 @@
 
 use std::collections::HashMap;
 use std::hash::Hash;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared, WeakShared};
 
 use crate::backend::ReplyFuture;
+use crate::mutex::Mutex;
 
 /// A reply that several callers share. `None` if the request failed.
 pub(crate) type SharedReply<T> = Shared<PendingReply<T>>;
@@ -25,7 +26,7 @@ impl<K, T> Default for SingleFlight<K, T> {
 impl<K: Eq + Hash, T: Send + Sync + 'static> SingleFlight<K, T> {
     /// Returns the number of requests that were in flight at the last call of `join_or_send`.
     pub(crate) fn count(&self) -> usize {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).len()
+        self.0.lock().len()
     }
 
     /// Joins the request in flight for `key`, or calls `request` to send a new one.
@@ -34,7 +35,7 @@ impl<K: Eq + Hash, T: Send + Sync + 'static> SingleFlight<K, T> {
         key: K,
         request: impl FnOnce() -> ReplyFuture<T>,
     ) -> SharedReply<T> {
-        let mut in_flight = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut in_flight = self.0.lock();
         in_flight.retain(|_, weak| weak.upgrade().is_some());
         if let Some(reply) = in_flight.get(&key).and_then(WeakShared::upgrade) {
             return reply;

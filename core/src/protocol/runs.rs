@@ -12,10 +12,11 @@
 //!
 //! NFS and Chubby have such a grace period too.
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
+use crate::mutex::Mutex;
 use crate::protocol::instant::Instant;
 use crate::protocol::messages::{ReleaseReply, RenewReply};
 use crate::token::Token;
@@ -145,7 +146,7 @@ impl GrantHistory {
     /// Each retry writes again, so a replica that lags by more than one attempt would never have
     /// the newest write. The first one is enough, because a retry only moves the expiry.
     pub(crate) fn first_offset(&self, run: Run, token: Token, offset: u64) -> u64 {
-        let mut first = self.first_write.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut first = self.first_write.lock();
         first.take_if(|it| (it.0, it.1) != (run, token));
         first.get_or_insert((run, token, offset)).2
     }

@@ -2,13 +2,14 @@
 //! wait for the leases that it has dropped.
 
 use std::future::Future;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::fork::PerProcess;
+use crate::mutex::Mutex;
 
 /// The longest time that an exit waits for a failover. Docker kills a container after 10 s.
 pub(crate) const MAX_FAILOVER_WAIT: Duration = Duration::from_secs(8);
@@ -103,7 +104,7 @@ fn register_exit_handler() {
 impl PendingReleases {
     fn add(&self, client: Weak<dyn Releaser>) -> TaskTrackerToken {
         let (tasks, clients) = self.0.get();
-        let mut clients = clients.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut clients = clients.lock();
         clients.retain(|it| it.strong_count() > 0 && !it.ptr_eq(&client));
         clients.push(client);
         tasks.token()
@@ -116,7 +117,7 @@ impl PendingReleases {
         let Some((tasks, clients)) = self.0.existing().filter(|it| is_pending(&it.0)) else {
             return;
         };
-        let clients = std::mem::take(&mut *clients.lock().unwrap_or_else(PoisonError::into_inner));
+        let clients = std::mem::take(&mut *clients.lock());
         clients.iter().filter_map(Weak::upgrade).for_each(Releaser::on_thread_exit);
         let mut timer = ExitTimer::new(EXIT_TIMEOUT);
         while !tasks.is_empty() && !timer.left().is_zero() {

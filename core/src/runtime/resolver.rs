@@ -17,7 +17,7 @@ use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -27,6 +27,7 @@ use tokio::sync::oneshot;
 use super::clock::{Instant, sleep, timeout, with_timeout};
 use super::engine::{Engine, NO_THREAD};
 use crate::error::Error;
+use crate::mutex::Mutex;
 
 /// The age of a lookup at which new connections stop waiting, and use the previous addresses.
 const MAX_WAIT: Duration = Duration::from_millis(250);
@@ -117,13 +118,13 @@ impl Resolver {
 
     /// Returns a host for whose slow lookup the client has had to wait at some time after `since`.
     pub(crate) fn slow_host(&self, since: Instant) -> Option<String> {
-        self.hosts().iter().find(|(_, host)| host.was_slow(since)).map(|(name, _)| name.clone())
+        self.0.lock().iter().find(|(_, host)| host.was_slow(since)).map(|(name, _)| name.clone())
     }
 
     /// Adds the [`slow_host`](Self::slow_host), if there is one, to the error's message.
     pub(crate) fn explain(&self, error: Error, since: Instant) -> Error {
         let Some(name) = self.slow_host(since) else { return error };
-        if self.hosts().get(&name).is_some_and(|host| host.lacks_thread) {
+        if self.0.lock().get(&name).is_some_and(|host| host.lacks_thread) {
             return error.and(format_args!("; {NO_THREAD}"));
         }
         error.and(format_args!(
@@ -155,7 +156,7 @@ impl Resolver {
             let started = Instant::now();
             let may_help = |host: &Host| host.was_slow(started) && !host.has_last_lookup_failed;
             match attempt().await {
-                Err(error) if error.is_transient() && self.hosts().values().any(may_help) => {}
+                Err(error) if error.is_transient() && self.0.lock().values().any(may_help) => {}
                 result => return result,
             }
             sleep(MAX_WAIT).await;
@@ -165,7 +166,9 @@ impl Resolver {
     fn previous(&self, name: &str) -> Vec<SocketAddr> {
         match name.parse::<IpAddr>() {
             Ok(address) => vec![(address, 0).into()],
-            Err(_) => self.hosts().get(name).map(|host| host.addresses.clone()).unwrap_or_default(),
+            Err(_) => {
+                self.0.lock().get(name).map(|host| host.addresses.clone()).unwrap_or_default()
+            }
         }
     }
 
@@ -174,16 +177,16 @@ impl Resolver {
         if name.parse::<IpAddr>().is_ok() {
             return None;
         }
-        let mut hosts = self.hosts();
+        let mut hosts = self.0.lock();
         let host = hosts.entry(name.to_owned()).or_default();
         if host.lookup_age().is_none_or(|age| age > STUCK) && host.fresh_until <= Instant::now() {
             let (sender, receiver) = oneshot::channel();
             let (resolver, name) = (self.clone(), name.to_owned());
             // The engine outlives the caller's runtime, and a binding blocks signals on its threads.
             Engine::current().ok()?.spawn_thread("fencelock-dns", move || {
-                resolver.hosts().entry(name.clone()).or_default().lacks_thread = false;
+                resolver.0.lock().entry(name.clone()).or_default().lacks_thread = false;
                 let result = (name.as_str(), 0).to_socket_addrs().map(Vec::from_iter);
-                if let Some(host) = resolver.hosts().get_mut(&name) {
+                if let Some(host) = resolver.0.lock().get_mut(&name) {
                     host.finish(result.as_deref().ok(), keeps_result);
                 }
                 let _ = sender.send(result.map_err(Arc::new));
@@ -191,10 +194,6 @@ impl Resolver {
             (host.running, host.lacks_thread) = (Some((receiver.shared(), Instant::now())), true);
         }
         host.running.clone()
-    }
-
-    fn hosts(&self) -> MutexGuard<'_, HashMap<String, Host>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,12 +2,12 @@
 
 use std::fs::File;
 use std::io::{self, Read};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use super::system::{DirectoryFiles, LockedFile};
 use crate::error::{Error, Result};
 use crate::limits::{MAX_LOCK_FILE_BYTES, check_size};
+use crate::mutex::Mutex;
 
 /// The first delays between attempts to lock a file. Another client holds that lock for only one
 /// operation, which is far shorter than the runtime's timers. So these delays block the thread, as
@@ -38,7 +38,7 @@ impl Directory {
         &self,
         operation: impl FnOnce(&DirectoryFiles) -> io::Result<T>,
     ) -> Result<T> {
-        let mut files = self.files.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut files = self.files.lock();
         if files.was_deleted() {
             // Reopen the path to use the same directory as other clients.
             *files = DirectoryFiles::open(&self.path)?;

@@ -4,7 +4,7 @@
 //! A file is removed under its lock, as by a release. The last token is stored elsewhere, so it stays.
 
 use std::io;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 use std::time::Duration;
 
 use super::directory::{first_line, is_hash};
@@ -12,6 +12,7 @@ use super::stamp::BootClock;
 use super::system::DirectoryFiles;
 use super::text::{self, FileContent};
 use super::{FileContext, lock_file_name};
+use crate::mutex::Mutex;
 use crate::name::Name;
 use crate::runtime::clock::Instant;
 use crate::runtime::random::random_bytes;
@@ -90,7 +91,7 @@ impl Sweeper {
     }
 
     fn pass(&self) -> MutexGuard<'_, Pass> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -7,7 +7,7 @@
 //! second pool keeps one spare connection, which serves all requests until the new password works.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use mongodb::bson::rawdoc;
@@ -22,6 +22,7 @@ use super::error::{Deployment, RequestError};
 use super::tls::check_files;
 use crate::config::reloaded::read_all;
 use crate::error::Result;
+use crate::mutex::Mutex;
 
 /// The time between two checks of the files and of the spare connection.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -111,11 +112,7 @@ impl Login {
     }
 
     pub(super) fn pool(&self) -> Arc<Pool> {
-        self.pools().main.clone()
-    }
-
-    fn pools(&self) -> MutexGuard<'_, Pools> {
-        self.pools.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pools.lock().main.clone()
     }
 
     /// Sends a request on the first pool that can log in: the main one, the spare one, or a new
@@ -125,7 +122,7 @@ impl Login {
         T: Send + 'static,
         F: Future<Output = DriverResult<T>> + Send + 'static,
     {
-        let Pools { main, spare, .. } = self.pools().clone();
+        let Pools { main, spare, .. } = self.pools.lock().clone();
         if !main.retired.is_cancelled() {
             let reply = main.run(request(main.database.clone())).await;
             if !main.is_replaceable || !is_rejected(&reply) {
@@ -143,13 +140,13 @@ impl Login {
             return Ok(request(main.database.clone()).await?);
         };
         let reply = pools.main.run(request(pools.main.database.clone())).await?;
-        *self.pools() = pools;
+        *self.pools.lock() = pools;
         Ok(reply)
     }
 
     /// Logs the spare connection in, unless it is still open.
     pub(super) async fn open_spare(&self) {
-        let spare = self.pools().spare.clone();
+        let spare = self.pools.lock().spare.clone();
         if let Some(spare) = spare {
             let _ = spare.ping().await;
         }
@@ -160,7 +157,7 @@ impl Login {
         let mut has_warned = false;
         while self.pool().is_replaceable {
             sleep(CHECK_INTERVAL).await;
-            let old = self.pools().clone();
+            let old = self.pools.lock().clone();
             let certificates = read_all(&self.factory.tls_files);
             let have_changed = *certificates != *old.certificates && !certificates.contains(&None);
             if !have_changed && !old.iter().any(|pool| pool.retired.is_cancelled()) {
@@ -182,7 +179,7 @@ impl Login {
         for pool in new.iter() {
             pool.ping().await.map_err(|error| self.factory.deployment.translate_error(&error))?;
         }
-        *self.pools() = new;
+        *self.pools.lock() = new;
         // Requests that haven't finished by then may wait for a server that they can't reach.
         sleep(CHECK_INTERVAL).await;
         old.iter().for_each(|pool| pool.retired.cancel());
@@ -190,7 +187,7 @@ impl Login {
     }
 
     pub(super) async fn shut_down(&self) {
-        let pools = self.pools().clone();
+        let pools = self.pools.lock().clone();
         for pool in pools.iter() {
             pool.database.client().clone().shutdown().immediate(true).await;
         }

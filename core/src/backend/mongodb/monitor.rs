@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use futures_util::TryFutureExt;
@@ -21,6 +21,7 @@ use super::store::Store;
 use super::waiters::{LockSnapshot, Position, READ_INTERVAL, Read, WaiterTable};
 use crate::backend::watch_list::WatchList;
 use crate::backend::{EventSink, Watch, reply_within};
+use crate::mutex::Mutex;
 use crate::name::Name;
 use crate::protocol::messages::{LockRequest, Renewal};
 use crate::protocol::owner::{ClientId, OwnerId};
@@ -80,7 +81,7 @@ impl LockMonitor {
     }
 
     pub(super) fn waiters(&self) -> MutexGuard<'_, WaiterTable> {
-        self.waiters.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiters.lock()
     }
 
     /// Watches the lock of a queued waiter, until that waiter is woken.
@@ -113,7 +114,7 @@ impl LockMonitor {
     }
 
     pub(super) fn coverage(&self) -> MutexGuard<'_, (Deletions, Option<Timestamp>)> {
-        self.coverage.lock().unwrap_or_else(PoisonError::into_inner)
+        self.coverage.lock()
     }
 
     /// Records a new cursor's filter, and schedules a read of the names that the last one lacked.

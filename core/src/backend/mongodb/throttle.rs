@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicI32, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, MutexGuard, Weak};
 use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -13,6 +13,7 @@ use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
 
 use super::backlog::Entry;
+use crate::mutex::Mutex;
 use crate::name::Name;
 use crate::protocol::messages::AcquireMode;
 
@@ -66,7 +67,7 @@ impl Updates {
     }
 
     pub(super) fn waiting(&self) -> MutexGuard<'_, Vec<Entry>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.lock()
     }
 }
 
@@ -88,7 +89,7 @@ impl Throttle {
     }
 
     pub(super) fn updates(&self, name: &Name) -> Arc<Updates> {
-        let mut names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut names = self.names.lock();
         names.get(name).and_then(Weak::upgrade).unwrap_or_else(|| {
             if names.len() == names.capacity() {
                 names.retain(|_, updates| updates.strong_count() > 0);
@@ -120,7 +121,7 @@ mod tests {
         };
         let permits = [0; 4].map(|_| permit("a").unwrap());
         assert!((0..1_000).all(|number| permit(&number.to_string()).is_some()));
-        assert!(throttle.names.lock().unwrap().len() < 10);
+        assert!(throttle.names.lock().len() < 10);
         assert!(permit("a").is_none());
         drop(permits);
         assert!(permit("a").is_some());

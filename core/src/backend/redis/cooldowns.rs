@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use super::{MAX_BATCH_SIZE, RedisInner};
+use crate::mutex::Mutex;
 use crate::name::Name;
 use crate::protocol::messages::Renewal;
 use crate::protocol::owner::OwnerId;
@@ -29,7 +30,7 @@ pub(super) struct Cooldowns {
 impl Cooldowns {
     /// Forgets the cooldowns that have ended at `now`, and returns the others.
     pub(super) fn remaining(&self, now: Instant) -> MutexGuard<'_, ByEnd> {
-        let mut by_end = self.by_end.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut by_end = self.by_end.lock();
         while by_end.len() > MAX_COOLDOWNS
             || by_end.first_key_value().is_some_and(|((end, _), _)| *end <= now)
         {

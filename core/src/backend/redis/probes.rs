@@ -5,7 +5,7 @@
 //! and a missing reply only leads to another connection, never to a loss.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use futures_util::future::select_all;
@@ -16,6 +16,7 @@ use super::error::{Redirection, RequestError};
 use super::transport::connection::Connection;
 use super::transport::manager::ConnectionManager;
 use super::{RedisInner, Route, scripts};
+use crate::mutex::Mutex;
 use crate::name::Name;
 use crate::protocol::timing::WATCH_DELAY;
 use crate::runtime::clock::{Instant, sleep, with_timeout};
@@ -37,7 +38,7 @@ pub(super) struct Probes {
 impl Probes {
     /// Returns the marks of the slots that have a lease.
     fn marks(&self) -> MutexGuard<'_, BTreeMap<u16, Arc<()>>> {
-        let mut marks = self.marks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut marks = self.marks.lock();
         marks.retain(|_, mark| Arc::strong_count(mark) > 1);
         marks
     }
@@ -74,7 +75,7 @@ impl RedisInner {
     /// Probes the server of this name until the result is dropped, unless `restart_grace` is 0.
     pub(super) fn probe_server_of(&self, name: &Name) -> Option<Arc<()>> {
         let slot = (!self.runs.grace.is_zero()).then(|| self.slot(name))?;
-        let mut marks = self.probes.marks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut marks = self.probes.marks.lock();
         self.probes.added.notify_one();
         Some(marks.entry(slot).or_default().clone())
     }

@@ -1,7 +1,7 @@
 //! Lets one call of a connection do the work after a rejection, for all calls that met the same one.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures_util::FutureExt;
 use futures_util::future::Shared;
@@ -13,6 +13,7 @@ use super::runs::Primary;
 use super::scripts::Script;
 use super::transport::connection::Connection;
 use super::transport::manager::ConnectionManager;
+use crate::mutex::Mutex;
 use crate::runtime::clock::{Instant, with_timeout};
 use crate::runtime::task::spawn;
 
@@ -30,7 +31,7 @@ impl Repairs {
     /// Returns true if a call that was `sent` then, and has met NOSCRIPT, must send the source.
     /// Otherwise, another call has done so since, and the retry follows it on this connection.
     pub(super) fn claim_source(&self, script: &Script, sent: Instant) -> bool {
-        let mut sources = self.sources.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sources = self.sources.lock();
         let is_first = sources.get(&script.sha1).is_none_or(|last| *last <= sent);
         sources.extend(is_first.then(|| (script.sha1.clone(), Instant::now())));
         is_first
@@ -68,8 +69,7 @@ impl RedisInner {
             answer.shared()
         };
         let answer = {
-            let newest = connection.repairs.question.lock();
-            let mut newest = newest.unwrap_or_else(PoisonError::into_inner);
+            let mut newest = connection.repairs.question.lock();
             newest.take_if(|(cause, it)| cause != id || it.clone().now_or_never().is_some());
             newest.get_or_insert_with(|| (id.to_owned(), ask())).1.clone()
         };

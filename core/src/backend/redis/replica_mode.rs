@@ -1,6 +1,6 @@
 //! The value of the option `replicas` that is in force.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use super::topology::deployment::DeploymentKind;
 use crate::backend::EventSink;
@@ -9,6 +9,7 @@ use crate::config::replicas::Replicas;
 use crate::diagnostics::ADVICE;
 use crate::diagnostics::stats::Protection;
 use crate::error::Error;
+use crate::mutex::Mutex;
 
 /// The user's value, or else the safest one that the deployment supports.
 pub(super) struct ReplicaMode {
@@ -39,7 +40,7 @@ impl ReplicaMode {
     }
 
     pub(super) fn obstacle(&self) -> Option<String> {
-        let obstacle = self.obstacle.lock().unwrap_or_else(PoisonError::into_inner);
+        let obstacle = self.obstacle.lock();
         self.fallback.is_active().then(|| obstacle.clone())
     }
 
@@ -49,7 +50,7 @@ impl ReplicaMode {
         if !self.is_default {
             return Err(error);
         }
-        *self.obstacle.lock().unwrap_or_else(PoisonError::into_inner) = error.to_string();
+        *self.obstacle.lock() = error.to_string();
         if self.fallback.begin() {
             tracing::warn!(
                 target: ADVICE,

@@ -5,8 +5,8 @@
 //! its connection. Other grants share one short WAIT at a time, and each compares the result with
 //! its own replication offset.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -20,6 +20,7 @@ use super::runs::Primary;
 use super::topology::endpoint::Endpoint;
 use super::topology::slots::lists_replica;
 use super::transport::connection::Connection;
+use crate::mutex::Mutex;
 use crate::protocol::replicas::{Questions, Report, Risk, Write};
 use crate::protocol::runs::GrantHistory;
 use crate::runtime::clock::{Instant, with_timeout};
@@ -209,7 +210,7 @@ impl<'a> Attempt<'a> {
     /// Runs the WAIT on the engine, so that a cancelled or blocked caller doesn't delay the others.
     fn join_or_send_wait(&self) -> Result<WaitResult, RequestError> {
         let newest = &self.connection.shared_wait.newest;
-        let mut newest = newest.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut newest = newest.lock();
         if let Some(pending) = newest.clone().filter(|it| it.clone().now_or_never().is_none()) {
             return Ok(pending);
         }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, MutexGuard, Weak};
 use std::time::Duration;
 
 use redis::{Cmd, Value, cmd, from_redis_value_ref};
@@ -18,6 +18,7 @@ use crate::backend::EventSink;
 use crate::backend::fallback::Fallback;
 use crate::diagnostics::ADVICE;
 use crate::diagnostics::stats::Protection;
+use crate::mutex::Mutex;
 use crate::protocol::replicas::ReplicaWatch;
 use crate::protocol::runs::Run;
 use crate::runtime::clock::{Instant, sleep, with_timeout};
@@ -40,7 +41,7 @@ static SEEN_STARTS: Mutex<VecDeque<String>> = Mutex::new(VecDeque::new());
 /// Returns `None` if another thread has the list, because that thread may be missing after a fork.
 /// The simulator's processes share their memory, so they get no list.
 fn seen_starts() -> Option<MutexGuard<'static, VecDeque<String>>> {
-    SEEN_STARTS.try_lock().ok().filter(|_| !host::is_simulated())
+    SEEN_STARTS.try_lock().filter(|_| !host::is_simulated())
 }
 
 /// A primary during one run. All connections to it share this value.
@@ -67,7 +68,7 @@ impl Primary {
     }
 
     pub(super) fn replicas(&self) -> MutexGuard<'_, ReplicaWatch> {
-        self.replicas.lock().unwrap_or_else(PoisonError::into_inner)
+        self.replicas.lock()
     }
 
     pub(super) fn is_in_grace(&self) -> bool {
@@ -75,20 +76,16 @@ impl Primary {
     }
 
     pub(super) fn has_id(&self, id: &str) -> bool {
-        self.ids().iter().any(|known| known == id)
+        self.ids.lock().iter().any(|known| known == id)
     }
 
     /// Accepts the id of a server that has refused a call, although it doesn't answer for the run.
     pub(super) fn add_shard(&self, id: &str) {
-        let mut ids = self.ids();
+        let mut ids = self.ids.lock();
         if !ids.is_empty() && !id.is_empty() && !ids.iter().any(|known| known == id) {
             ids.insert(1, id.to_owned());
             ids.truncate(MAX_IDS);
         }
-    }
-
-    fn ids(&self) -> MutexGuard<'_, VecDeque<String>> {
-        self.ids.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the argument that `lua/view.lua` compares with the server.
@@ -97,7 +94,7 @@ impl Primary {
         if checks_policy {
             view.push_str(if self.needs_deadlines() { "deadlines:1 " } else { "deadlines:0 " });
         }
-        for (index, id) in self.ids().iter().take(max_ids).enumerate() {
+        for (index, id) in self.ids.lock().iter().take(max_ids).enumerate() {
             view.extend([if index == 0 { "ids:" } else { "," }, id]);
         }
         view
@@ -174,7 +171,7 @@ impl Runs {
 
     /// Returns the command that asks a server for its run, and stores the start if it's the first.
     pub(super) fn question(&self, run_key: &str, is_handshake: bool) -> Cmd {
-        let mode = match is_handshake || self.known().is_empty() {
+        let mode = match is_handshake || self.known.lock().is_empty() {
             _ if self.grace.is_zero() => "read",
             true => "first",
             false => "later",
@@ -203,7 +200,7 @@ impl Runs {
         }
         let id =
             answer.as_ref().map_or_else(|| connection.address().to_string(), |it| it.name.clone());
-        let mut known = self.known();
+        let mut known = self.known.lock();
         let (number, is_new) = (known.len() as u32 + 1, !known.contains_key(&id));
         let (grace, now) = (self.grace, Instant::now());
         let run = match &answer {
@@ -226,7 +223,7 @@ impl Runs {
         let primary = known.entry(id).or_insert_with(new_primary).clone();
         drop(known);
         if let Some(answer) = answer.filter(|_| !grace.is_zero()) {
-            let mut ids = primary.ids();
+            let mut ids = primary.ids.lock();
             ids.pop_front();
             ids.push_front(answer.id);
         }
@@ -248,12 +245,12 @@ impl Runs {
 
     /// Returns true if the scripts keep deadlines on any server that this client has used.
     pub(super) fn may_need_deadlines(&self) -> bool {
-        self.known().values().any(|primary| primary.needs_deadlines())
+        self.known.lock().values().any(|primary| primary.needs_deadlines())
     }
 
     /// Returns true if other servers than those that name the runs have locks, as behind a proxy.
     pub(super) fn has_shards(&self) -> bool {
-        self.known().values().any(|primary| primary.ids().len() > 1)
+        self.known.lock().values().any(|primary| primary.ids.lock().len() > 1)
     }
 
     /// Tells the holders when this connection ends, and then looks for the run that serves `key`.
@@ -269,10 +266,6 @@ impl Runs {
 
     pub(super) fn is_for_quorum(&self) -> bool {
         self.backend.strong_count() == 0
-    }
-
-    fn known(&self) -> MutexGuard<'_, BTreeMap<String, Arc<Primary>>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -317,7 +310,7 @@ impl RedisInner {
         let question = scripts::RUN.to_eval_with_source(&Runs::plain_question(key));
         let mut answer = ask(question, asking).await?;
         // All clients must choose the same key, so the node's own layout decides.
-        if answer.as_ref().is_some_and(|it| !self.runs.known().contains_key(&it.name))
+        if answer.as_ref().is_some_and(|it| !self.runs.known.lock().contains_key(&it.name))
             && let Ok(layout) = connection.send(cmd("CLUSTER").arg("SLOTS")).await
             && let Some(first) = first_slot_of_node(&layout, slot(key)).filter(|_| !asking)
         {

@@ -5,7 +5,7 @@
 //! the server would then remember each key that an acquire has read.
 
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, MutexGuard, Weak};
 use std::time::Duration;
 
 use redis::{Pipeline, Value};
@@ -15,6 +15,7 @@ use tokio_util::task::TaskTracker;
 use super::error::RequestError;
 use super::transport::connection::Connection;
 use super::transport::manager::ConnectionManager;
+use crate::mutex::Mutex;
 use crate::runtime::clock::{Instant, with_timeout};
 
 /// The least time between two connections that replace one to another run. An address with several
@@ -71,7 +72,7 @@ impl TrackedConnections {
     }
 
     fn all(&self) -> MutexGuard<'_, Vec<Weak<TrackedConnection>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

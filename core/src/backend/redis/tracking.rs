@@ -5,7 +5,7 @@
 //! [don't count](super::tracked_connection) as changes.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use redis::{
@@ -28,6 +28,7 @@ use crate::backend::watch_list::WatchList;
 use crate::backend::{EventSink, Watch};
 use crate::diagnostics::ADVICE;
 use crate::diagnostics::stats::Protection;
+use crate::mutex::Mutex;
 use crate::name::Name;
 use crate::protocol::messages::Renewal;
 use crate::protocol::owner::ClientId;
@@ -90,7 +91,7 @@ impl Tracking {
     }
 
     pub(super) fn watch(&self, lease: Renewal) -> Watch {
-        let mut task = self.task.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut task = self.task.lock();
         if matches!(*task, Task::NotStarted) {
             *task = Task::Running { _task: OwnedTask::spawn(self.inner.clone().route_reads()) };
         }
@@ -109,7 +110,7 @@ impl Tracking {
 
     /// Closes the connections permanently.
     pub(super) fn close(&self) {
-        *self.task.lock().unwrap_or_else(PoisonError::into_inner) = Task::Closed;
+        *self.task.lock() = Task::Closed;
     }
 }
 
@@ -175,7 +176,7 @@ impl TrackingInner {
             sleep(backoff).await;
             backoff = (backoff * 2).min(MAX_BACKOFF);
             // Another node may have these names by now.
-            let mut tracked = tracked.into_inner().unwrap_or_else(PoisonError::into_inner);
+            let mut tracked = tracked.lock();
             tracked.extend(std::iter::from_fn(|| reads.try_recv().ok()));
             tracked.iter().for_each(|name| self.leases.mark_changed(name));
         }
@@ -311,7 +312,7 @@ impl Session<'_> {
                 timeout(REPLY_TIMEOUT, read).await.ok()??;
                 *backoff = MIN_BACKOFF;
                 (reads.recv_many(&mut names, MAX_BATCH_SIZE).await > 0).then_some(())?;
-                self.tracked().extend(names.iter().cloned());
+                self.tracked.lock().extend(names.iter().cloned());
             }
         };
         tokio::select! {
@@ -344,9 +345,9 @@ impl Session<'_> {
                 reads.push((name, leases));
             }
             if self.tracking.leases.contains(name) {
-                self.tracked().insert(name.clone());
+                self.tracked.lock().insert(name.clone());
             } else {
-                self.tracked().remove(name);
+                self.tracked.lock().remove(name);
             }
         }
         // The rate limit delays the reads of a contended lock, but a forced release sends a message.
@@ -362,7 +363,7 @@ impl Session<'_> {
         {
             // After an error, the server tracks nothing, and the next read may go to another one.
             if matches!(reply, Value::ServerError(_)) {
-                self.tracked().remove(*name);
+                self.tracked.lock().remove(*name);
             }
             self.tracking.judge_reply(name, leases, &reply);
         }
@@ -377,13 +378,13 @@ impl Session<'_> {
                 (PushKind::Invalidate, Some(Value::Array(keys))) => {
                     let keys = keys.iter().filter_map(replies::bytes);
                     for name in keys.filter_map(|key| prefix.parse_held_name(key)) {
-                        self.tracked().remove(&name);
+                        self.tracked.lock().remove(&name);
                         leases.mark_changed(&name);
                     }
                 }
                 // A flush names no keys.
                 (PushKind::Invalidate, _) => {
-                    let names = std::mem::take(&mut *self.tracked());
+                    let names = std::mem::take(&mut *self.tracked.lock());
                     names.iter().for_each(|name| leases.mark_changed(name));
                 }
                 (PushKind::Message, _) => {
@@ -398,9 +399,5 @@ impl Session<'_> {
                 _ => {}
             }
         }
-    }
-
-    fn tracked(&self) -> MutexGuard<'_, BTreeSet<Name>> {
-        self.tracked.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

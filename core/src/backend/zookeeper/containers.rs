@@ -5,13 +5,14 @@
 //! creates a missing directory again, and tokens don't depend on the directory.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::error::RequestError;
 use super::heartbeat::Heartbeat;
 use super::pool::SessionPool;
 use super::session::Operation;
+use crate::mutex::Mutex;
 use crate::options::NodeLayout;
 use crate::runtime::clock::Instant;
 
@@ -54,7 +55,7 @@ impl Containers {
 
     /// Records a new directory, which is in use.
     pub(super) fn record_creation(&self, directory: &str, czxid: i64) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.is_disabled {
             return;
         }
@@ -66,13 +67,13 @@ impl Containers {
     }
 
     pub(super) fn begin_use(&self, directory: &str) {
-        if let Some(container) = self.state().created.get_mut(directory) {
+        if let Some(container) = self.state.lock().created.get_mut(directory) {
             container.due = None;
         }
     }
 
     pub(super) fn end_use(&self, directory: &str) {
-        if let Some(container) = self.state().created.get_mut(directory) {
+        if let Some(container) = self.state.lock().created.get_mut(directory) {
             container.due = Some(Instant::now().plus(container.idle_timeout));
         }
     }
@@ -95,7 +96,7 @@ impl Containers {
     async fn remove(&self, is_wanted: impl Fn(&Container) -> bool) {
         let Some(heartbeat) = self.sessions.least_used() else { return };
         let paths = Vec::from_iter(
-            self.state().created.iter().filter(|it| is_wanted(it.1)).map(|it| it.0.clone()),
+            self.state.lock().created.iter().filter(|it| is_wanted(it.1)).map(|it| it.0.clone()),
         );
         let remove = async {
             let mut rest = paths.as_slice();
@@ -113,7 +114,7 @@ impl Containers {
             () = heartbeat.wait_until_stopped() => return,
         };
         if result == Err(RequestError::NoAuth) {
-            *self.state() = State { is_disabled: true, ..State::default() };
+            *self.state.lock() = State { is_disabled: true, ..State::default() };
         }
     }
 
@@ -126,7 +127,7 @@ impl Containers {
     ) -> Result<Vec<(&'a String, i64)>, RequestError> {
         heartbeat.wait_until_between_beats().await;
         let reads = heartbeat.session.read_all(paths).await?;
-        let (mut state, mut empty) = (self.state(), Vec::new());
+        let (mut state, mut empty) = (self.state.lock(), Vec::new());
         for (path, read) in paths.iter().zip(reads) {
             let Some(container) = state.created.get_mut(path) else { continue };
             match read.ok().map(|(_, stat)| stat).filter(|stat| stat.czxid == container.czxid) {
@@ -150,7 +151,7 @@ impl Containers {
     ) -> Result<(), RequestError> {
         loop {
             heartbeat.wait_until_between_beats().await;
-            empty.retain(|(path, _)| self.state().created.get(*path).is_some_and(&is_wanted));
+            empty.retain(|(path, _)| self.state.lock().created.get(*path).is_some_and(&is_wanted));
             if empty.is_empty() {
                 return Ok(());
             }
@@ -161,14 +162,14 @@ impl Containers {
                     if index < empty.len() =>
                 {
                     let (path, _) = empty.swap_remove(index);
-                    if let Some(container) = self.state().created.get_mut(path) {
+                    if let Some(container) = self.state.lock().created.get_mut(path) {
                         container.postpone();
                     }
                 }
                 Err((_, error)) => return Err(error),
             }
         }
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.removed.len() + empty.len() > MAX_REMOVED {
             state.removed.clear();
         }
@@ -179,10 +180,6 @@ impl Containers {
             }
         }
         Ok(())
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        super::lock_mutex(&self.state)
     }
 }
 

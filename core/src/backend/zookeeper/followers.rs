@@ -51,7 +51,7 @@ impl ZooKeeperInner {
             Ok(Arc::new(LockNode::new(request.clone(), directory, index > 0)))
         });
         let nodes = nodes.collect::<Result<Vec<_>>>()?;
-        self.nodes().extend(nodes.iter().map(|node| (node.owner(), node.clone())));
+        self.nodes.lock().extend(nodes.iter().map(|node| (node.owner(), node.clone())));
         let (inner, all) = (self.clone(), nodes.clone());
         let sizes = Vec::from_iter(nodes.iter().map(|node| self.path_bytes(node)));
         let mut session = self.sessions.reserve(waiter.ttl, sizes.iter().sum());

@@ -1,7 +1,7 @@
 //! Keeps one session alive, and tracks how long its leases are guaranteed to last.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
@@ -12,12 +12,12 @@ use super::address::Root;
 use super::connection::ConnectionState;
 use super::deadline::DeadlineTracker;
 use super::error::{Ensemble, RequestError};
-use super::lock_mutex;
 use super::node::{LockNode, RETRY_DELAY};
 use super::sequence::NextNumber;
 use super::session::{NodeStat, Session};
 use crate::backend::EventSink;
 use crate::error::Error;
+use crate::mutex::Mutex;
 use crate::protocol::owner::OwnerId;
 use crate::runtime::clock::Instant;
 
@@ -116,7 +116,7 @@ impl Heartbeat {
 
     /// Counts a failed renewal for each lease, because no heartbeat can be sent.
     fn report_broken_connection(&self, ensemble: &Ensemble) {
-        lock_mutex(&self.tracker).broken_at = Some(Instant::now());
+        self.tracker.lock().broken_at = Some(Instant::now());
         let error = Error::unavailable(format!("the connection to {ensemble} broke or timed out"));
         for node in self.filter_nodes(|node| node.is_granted() && !node.is_releasing()) {
             self.events.on_renewal_failed(node.owner(), &error);
@@ -146,22 +146,22 @@ impl Heartbeat {
 
     /// Records that a write sent at `sent` was acknowledged.
     pub(super) fn record_write(&self, sent: Instant) {
-        lock_mutex(&self.tracker).record_write(sent);
+        self.tracker.lock().record_write(sent);
     }
 
     pub(super) fn heartbeat_interval(&self) -> Duration {
-        lock_mutex(&self.tracker).heartbeat_interval()
+        self.tracker.lock().heartbeat_interval()
     }
 
     /// Returns the instant until which the session and its leases are guaranteed to last.
     pub(super) fn deadline(&self) -> Instant {
-        lock_mutex(&self.tracker).deadline()
+        self.tracker.lock().deadline()
     }
 
     /// Waits until the session's deadline is so far away that heartbeats can move it in time.
     /// Returns the deadline, or fails if the session ends first.
     pub(super) async fn wait_until_deadline_is_safe(&self) -> Result<Instant, RequestError> {
-        let needed = lock_mutex(&self.tracker).min_time_for_grant();
+        let needed = self.tracker.lock().min_time_for_grant();
         loop {
             if self.stop_token.is_cancelled() {
                 return Err(RequestError::SessionEnded);
@@ -209,11 +209,11 @@ impl Heartbeat {
 
     /// Registers a newly created node, so that heartbeats check it.
     pub(super) fn register_node(&self, node: &Arc<LockNode>) {
-        lock_mutex(&self.nodes).insert(node.owner(), node.clone());
+        self.nodes.lock().insert(node.owner(), node.clone());
     }
 
     pub(super) fn unregister_node(&self, owner: OwnerId) {
-        lock_mutex(&self.nodes).remove(&owner);
+        self.nodes.lock().remove(&owner);
     }
 
     /// Sends one heartbeat. It is a write, so that it has to pass through the ZooKeeper leader. If
@@ -243,7 +243,7 @@ impl Heartbeat {
             return;
         }
         let deadline = self.deadline();
-        let has_recovered = lock_mutex(&self.tracker).has_recovered();
+        let has_recovered = self.tracker.lock().has_recovered();
         for node in held {
             self.events.on_lease_extended(node.owner(), deadline, has_recovered);
         }
@@ -308,25 +308,25 @@ impl Heartbeat {
     }
 
     fn filter_nodes(&self, wanted: impl Fn(&LockNode) -> bool) -> Vec<Arc<LockNode>> {
-        lock_mutex(&self.nodes).values().filter(|node| wanted(node)).cloned().collect()
+        self.nodes.lock().values().filter(|node| wanted(node)).cloned().collect()
     }
 
     pub(super) fn has_cached_delete_permission(&self, directory: &str) -> bool {
-        lock_mutex(&self.deletable_directories).contains_key(directory)
+        self.deletable_directories.lock().contains_key(directory)
     }
 
     /// Returns true if this session has a node in the directory, or its latest one wasn't alone.
     pub(super) fn expects_contention(&self, directory: &str) -> bool {
-        lock_mutex(&self.deletable_directories).get(directory) == Some(&None)
+        self.deletable_directories.lock().get(directory) == Some(&None)
     }
 
     pub(super) fn take_next_number(&self, directory: &str) -> Option<NextNumber> {
-        lock_mutex(&self.deletable_directories).get_mut(directory)?.take()
+        self.deletable_directories.lock().get_mut(directory)?.take()
     }
 
     /// Records that this client may delete nodes in the directory, and its next number if known.
     pub(super) fn cache_directory(&self, directory: &str, next: Option<NextNumber>) {
-        let mut known = lock_mutex(&self.deletable_directories);
+        let mut known = self.deletable_directories.lock();
         if known.len() >= MAX_CACHED_DELETE_PERMISSIONS {
             known.clear();
         }
@@ -336,13 +336,13 @@ impl Heartbeat {
     /// Stores a new node's creation time as a reading of the ZooKeeper leader's clock. `sent` is
     /// the local instant at which the create request was sent.
     pub(super) fn record_leader_time(&self, stat: NodeStat, sent: Instant) {
-        *lock_mutex(&self.leader_clock_sample) = Some((stat.ctime, sent));
+        *self.leader_clock_sample.lock() = Some((stat.ctime, sent));
     }
 
     /// Estimates the ZooKeeper leader's current time in Unix milliseconds. Returns `None` if this
     /// session hasn't read the leader's clock yet.
     pub(super) fn leader_time_ms(&self) -> Option<i64> {
-        let (millis, at) = (*lock_mutex(&self.leader_clock_sample))?;
+        let (millis, at) = (*self.leader_clock_sample.lock())?;
         Some(millis + i64::try_from(at.until(Instant::now()).as_millis()).ok()?)
     }
 }

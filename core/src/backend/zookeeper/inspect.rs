@@ -1,12 +1,12 @@
 //! Administrative operations: listing, inspecting and force-releasing locks.
 
 use std::collections::HashMap;
-use std::sync::Mutex;
 use std::time::Duration;
 
 use futures_util::TryFutureExt;
 use futures_util::future::{join_all, try_join};
 
+use super::ZooKeeperInner;
 use super::error::RequestError;
 use super::escape::unescape;
 use super::heartbeat::Heartbeat;
@@ -14,10 +14,10 @@ use super::layout::{NodeData, parse_limit};
 use super::pool::SessionRef;
 use super::sequence::{holder_count, sorted_waiters};
 use super::session::{MAX_PATHS, NodeStat};
-use super::{ZooKeeperInner, lock_mutex};
 use crate::backend::reply_within;
 use crate::diagnostics::info::{HolderInfo, LockInfo, LockState, WaiterInfo};
 use crate::error::{Error, Result};
+use crate::mutex::Mutex;
 use crate::name::Name;
 use crate::options::LockOptions;
 use crate::protocol::messages::reported_limit;
@@ -46,13 +46,13 @@ pub(super) struct RecentQueues(Mutex<HashMap<String, Vec<String>>>);
 
 impl RecentQueues {
     fn take(&self, directories: &[String]) -> Vec<String> {
-        let mut queues = lock_mutex(&self.0);
+        let mut queues = self.0.lock();
         directories.iter().filter_map(|directory| queues.remove(directory)).flatten().collect()
     }
 
     fn insert(&self, directory: &str, paths: &[String]) {
         if (1..=MAX_RECENT_NODES).contains(&paths.len()) {
-            let mut queues = lock_mutex(&self.0);
+            let mut queues = self.0.lock();
             if queues.len() >= MAX_PATHS {
                 queues.clear();
             }

@@ -10,7 +10,7 @@
 //! nothing behind. Only `session.rs` and `connection.rs` send requests.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -29,6 +29,7 @@ use crate::config::url::BackendUrl;
 use crate::diagnostics::guarantees::Guarantee;
 use crate::diagnostics::info::LockInfo;
 use crate::error::Result;
+use crate::mutex::Mutex;
 use crate::name::Name;
 use crate::options::LockOptions;
 use crate::protocol::messages::{
@@ -183,7 +184,7 @@ impl Backend for ZooKeeper {
     ) -> ReplyFuture<ReleaseReply> {
         let inner = self.inner.clone();
         let owner = waiter.owner;
-        let node = inner.nodes().get(&owner).cloned();
+        let node = inner.nodes.lock().get(&owner).cloned();
         let Some(node) = node else {
             return Box::pin(std::future::ready(Ok(ReleaseReply::Unknown)));
         };
@@ -196,7 +197,7 @@ impl Backend for ZooKeeper {
     }
 
     fn release_batch(&self, leases: Vec<(Arc<LockRequest>, Token)>) -> ReplyFuture<bool> {
-        let known = self.inner.nodes();
+        let known = self.inner.nodes.lock();
         let nodes: Option<Vec<_>> =
             leases.iter().map(|(waiter, _)| known.get(&waiter.owner).cloned()).collect();
         drop(known);
@@ -258,7 +259,7 @@ impl ZooKeeperInner {
         waiter: &Arc<LockRequest>,
         mode: AcquireMode,
     ) -> Result<Option<Arc<LockNode>>> {
-        let mut nodes = self.nodes();
+        let mut nodes = self.nodes.lock();
         if let Some(node) = nodes.get(&waiter.owner) {
             return Ok(Some(node.clone()));
         }
@@ -366,7 +367,7 @@ impl ZooKeeperInner {
     }
 
     fn untrack_node(&self, node: &Arc<LockNode>) {
-        let mut nodes = self.nodes();
+        let mut nodes = self.nodes.lock();
         // Remove the entry only if it is still this node. After `AcquireReply::Full`, the waiter
         // retries with a new node under the same owner id.
         if nodes.get(&node.owner()).is_some_and(|known| Arc::ptr_eq(known, node)) {
@@ -376,7 +377,7 @@ impl ZooKeeperInner {
 
     /// Renews a lease with an immediate heartbeat, and returns the new deadline.
     async fn renew(&self, lease: &Renewal) -> Result<RenewReply> {
-        let node = self.nodes().get(&lease.waiter.owner).cloned();
+        let node = self.nodes.lock().get(&lease.waiter.owner).cloned();
         let Some((node, heartbeat)) = node.and_then(|node| Some((node.clone(), node.heartbeat()?)))
         else {
             return Ok(RenewReply::Lost);
@@ -394,13 +395,4 @@ impl ZooKeeperInner {
             Err(error) => Err(self.ensemble.translate_error(&error)),
         }
     }
-
-    fn nodes(&self) -> MutexGuard<'_, HashMap<OwnerId, Arc<LockNode>>> {
-        lock_mutex(&self.nodes)
-    }
-}
-
-fn lock_mutex<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // No code panics while it holds one of these mutexes, so poisoning can be ignored.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

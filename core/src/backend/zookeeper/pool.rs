@@ -2,7 +2,7 @@
 //! open on demand and close when idle.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -14,6 +14,7 @@ use super::error::{Ensemble, RequestError};
 use super::heartbeat::Heartbeat;
 use super::session::SessionConfig;
 use crate::backend::EventSink;
+use crate::mutex::Mutex;
 use crate::runtime::clock::Instant;
 
 /// The minimum time that an unused session stays open.
@@ -75,7 +76,7 @@ pub(super) struct SessionRef {
 
 impl Drop for SessionRef {
     fn drop(&mut self) {
-        let mut state = self.sessions.state();
+        let mut state = self.sessions.state.lock();
         if let Some(entry) = state.by_generation.get_mut(&self.generation) {
             entry.ref_count -= 1;
             entry.bytes -= self.bytes;
@@ -87,7 +88,7 @@ impl Drop for SessionRef {
 impl SessionRef {
     /// Returns another reference to the session, which takes over `bytes` of the reserved bytes.
     pub(super) fn split_off(&mut self, bytes: usize) -> SessionRef {
-        if let Some(entry) = self.sessions.state().by_generation.get_mut(&self.generation) {
+        if let Some(entry) = self.sessions.state.lock().by_generation.get_mut(&self.generation) {
             entry.ref_count += 1;
         }
         self.bytes -= bytes;
@@ -131,7 +132,7 @@ impl SessionPool {
     /// Reserves `bytes` for paths in the oldest session of this ttl that has room. Opens a session if
     /// necessary.
     pub(super) fn reserve(self: &Arc<Self>, ttl: Duration, bytes: usize) -> SessionRef {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let (generation, open_result) = match self.find_or_open(&mut state, ttl, bytes) {
             Ok((generation, entry)) => {
                 entry.ref_count += 1;
@@ -183,14 +184,15 @@ impl SessionPool {
     /// requests that don't depend on the session timeout.
     pub(super) fn get_any_connected(self: &Arc<Self>, ttl: Duration) -> SessionRef {
         let is_connected = |entry: &&PoolEntry| entry.connected_heartbeat().is_some();
-        let open = self.state().by_generation.values().find(is_connected).map(|entry| entry.ttl);
+        let open =
+            self.state.lock().by_generation.values().find(is_connected).map(|entry| entry.ttl);
         self.get(open.unwrap_or(ttl))
     }
 
     /// Returns the connected session with the fewest paths. Neither opens a session nor keeps one
     /// from closing as idle.
     pub(super) fn least_used(&self) -> Option<Arc<Heartbeat>> {
-        let state = self.state();
+        let state = self.state.lock();
         let entries = state.by_generation.values();
         let connected =
             entries.filter_map(|entry| Some((entry.bytes, entry.connected_heartbeat()?)));
@@ -223,7 +225,7 @@ impl SessionPool {
         let heartbeat = Heartbeat::new(session, ttl, self.root.clone(), self.events.clone());
         let heartbeat = Arc::new(heartbeat);
         open_result.send_replace(Some(Ok(heartbeat.clone())));
-        if !self.state().by_generation.contains_key(&generation) {
+        if !self.state.lock().by_generation.contains_key(&generation) {
             // The pool was closed while this session was opening.
             heartbeat.stop();
         }
@@ -239,7 +241,7 @@ impl SessionPool {
     async fn wait_until_idle(&self, generation: u64, limit: Duration) {
         loop {
             tokio::time::sleep(limit / 4).await;
-            let mut state = self.state();
+            let mut state = self.state.lock();
             let is_idle = state.by_generation.get(&generation).is_none_or(|entry| {
                 entry.ref_count == 0 && entry.idle_since.plus(limit) <= Instant::now()
             });
@@ -251,13 +253,13 @@ impl SessionPool {
     }
 
     fn remove_session(&self, generation: u64) {
-        self.state().by_generation.remove(&generation);
+        self.state.lock().by_generation.remove(&generation);
     }
 
     /// Closes all sessions, and prevents new ones. The future completes when the close requests
     /// have been sent. Await it with a timeout, because a server may be unresponsive.
     pub(super) fn close(&self) -> impl Future<Output = ()> + Send + 'static {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.closed = true;
         let mut watchers = Vec::new();
         for entry in std::mem::take(&mut state.by_generation).into_values() {
@@ -269,9 +271,5 @@ impl SessionPool {
         async move {
             join_all(watchers.into_iter().map(|watcher| watcher.wait_for_session_end())).await;
         }
-    }
-
-    fn state(&self) -> MutexGuard<'_, PoolState> {
-        super::lock_mutex(&self.state)
     }
 }

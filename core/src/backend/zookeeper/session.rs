@@ -11,7 +11,7 @@
 
 use std::future::Future;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -22,12 +22,12 @@ use zookeeper_client as zk;
 use super::address::Address;
 use super::connection::{Connection, ConnectionState, Connector, NodeWatch, keep_connected};
 use super::error::RequestError;
-use super::lock_mutex;
 use super::tls::Certificates;
 use crate::config::passwords::Passwords;
 use crate::config::settings::Settings;
 use crate::diagnostics::ADVICE;
 use crate::error::Result;
+use crate::mutex::Mutex;
 use crate::runtime::clock::Instant;
 use crate::runtime::random::random_bytes;
 use crate::runtime::resolver::Resolver;
@@ -143,7 +143,7 @@ impl SessionConfig {
 
     /// Makes the next session begin with a random server. Call this after a session failed to open.
     pub(super) fn forget_latest_host(&self) {
-        *lock_mutex(&self.latest_host) = None;
+        *self.latest_host.lock() = None;
     }
 
     /// Opens a session that ends about `ttl` after the client's last request. Tries each host once.
@@ -183,7 +183,7 @@ impl SessionConfig {
         }
         // A random order spreads the clients over the servers.
         let mut hosts = self.address.hosts.clone();
-        let latest = lock_mutex(&self.latest_host).clone();
+        let latest = self.latest_host.lock().clone();
         hosts.sort_by_cached_key(|host| (Some(host) != latest.as_ref(), random_bytes::<8>()));
         let mut connector = Connector {
             options,
@@ -296,7 +296,7 @@ impl Session {
     }
 
     fn connection(&self) -> Arc<Connection> {
-        lock_mutex(&self.connection).clone()
+        self.connection.lock().clone()
     }
 
     /// Creates an ephemeral sequential node. Returns its full path, including the sequence number.

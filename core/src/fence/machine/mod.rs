@@ -15,7 +15,7 @@ mod write;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::str::FromStr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -23,6 +23,7 @@ use self::errors::Cause;
 pub use self::errors::{CONSTRAINT_NAME, DatabaseError, Failure};
 pub use self::sql::{Dialect, Statement};
 use crate::error::{Error, ErrorKind, Result};
+use crate::mutex::Mutex;
 use crate::name::Name;
 use crate::protocol::instant::Instant;
 use crate::protocol::owner::OwnerId;
@@ -157,7 +158,7 @@ struct Port(Arc<Mutex<Mailbox>>);
 
 impl Port {
     fn mailbox(&self) -> MutexGuard<'_, Mailbox> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     fn moment(&self) -> Moment {

@@ -35,12 +35,12 @@ struct Requests<T>(Mutex<VecDeque<Sender<Result<T>>>>);
 impl<T: Send + 'static> Requests<T> {
     fn add(&self) -> ReplyFuture<T> {
         let (sender, reply) = oneshot::channel();
-        self.0.lock().unwrap().push_back(sender);
+        self.0.lock().push_back(sender);
         Box::pin(reply.map(|reply| reply.unwrap_or_else(|_| Err(Error::closed()))))
     }
 
     fn take(&self) -> Option<Sender<Result<T>>> {
-        self.0.lock().unwrap().pop_front()
+        self.0.lock().pop_front()
     }
 }
 
@@ -171,7 +171,7 @@ impl Fixture {
     /// Polls the task until the backend has one of these requests.
     async fn await_request<T>(&mut self, requests: &Requests<T>) {
         let start = Instant::now();
-        while requests.0.lock().unwrap().is_empty() {
+        while requests.0.lock().is_empty() {
             assert!(start.until(Instant::now()) < HANG_TIMEOUT, "no request arrived");
             tokio::time::sleep(ms(1)).await;
             self.poll();

@@ -8,10 +8,11 @@ use std::future::Future;
 use std::os::fd::BorrowedFd;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::{Duration, Instant};
 
+use crate::mutex::Mutex;
 use crate::runtime::fork::PerProcess;
 use crate::runtime::unix::WakeupFd;
 
@@ -35,16 +36,12 @@ struct SpareWakeups(Mutex<Vec<Arc<WakeupFd>>>);
 impl SpareWakeups {
     /// Returns a spare descriptor or a new one, or `None` if no `eventfd` is available.
     fn take(&self) -> Option<Arc<WakeupFd>> {
-        lock(&self.0).pop().or_else(|| WakeupFd::new().map(Arc::new))
+        self.0.lock().pop().or_else(|| WakeupFd::new().map(Arc::new))
     }
 
     fn put(&self, wakeup: Arc<WakeupFd>) {
-        lock(&self.0).push(wakeup);
+        self.0.lock().push(wakeup);
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 thread_local! {
@@ -117,7 +114,7 @@ impl BlockedThread {
     /// Sleeps until the waker is called, the thread's connection is readable, or the timeout
     /// expires.
     fn sleep(&self, timeout: Option<Duration>) {
-        let source = lock(&self.source).clone();
+        let source = self.source.lock().clone();
         match source {
             Some(source) => self.sleep_until_readable(source, timeout),
             None => self.sleep_until_woken(timeout),
@@ -125,7 +122,7 @@ impl BlockedThread {
     }
 
     fn sleep_until_woken(&self, timeout: Option<Duration>) {
-        let guard = lock(&self.sleep_mutex);
+        let guard = self.sleep_mutex.lock();
         if self.try_begin_sleep(WAITING) {
             // After a spurious wake-up, the caller just polls its future again.
             match timeout {
@@ -137,10 +134,10 @@ impl BlockedThread {
 
     fn sleep_until_readable(&self, source: Arc<dyn ReadSource>, timeout: Option<Duration>) {
         let wakeup = self.spare_wakeups.take();
-        lock(&self.wakeup).clone_from(&wakeup);
+        self.wakeup.lock().clone_from(&wakeup);
         let is_readable =
             self.try_begin_sleep(READING) && self.poll(source.socket(), wakeup.as_deref(), timeout);
-        if let Some(wakeup) = lock(&self.wakeup).take() {
+        if let Some(wakeup) = self.wakeup.lock().take() {
             self.spare_wakeups.put(wakeup);
         }
         if is_readable {
@@ -185,11 +182,11 @@ impl Wake for BlockedThread {
         match self.state.swap(WOKEN, Ordering::SeqCst) {
             WAITING => {
                 // The thread holds this mutex until it really sleeps.
-                drop(lock(&self.sleep_mutex));
+                drop(self.sleep_mutex.lock());
                 self.woken.notify_one();
             }
             READING => {
-                if let Some(wakeup) = &*lock(&self.wakeup) {
+                if let Some(wakeup) = &*self.wakeup.lock() {
                     wakeup.wake();
                 }
             }
@@ -232,7 +229,7 @@ impl DirectReadGuard {
         let thread = BLOCKED_THREAD.with_borrow(Option::clone)?;
         // Without an `eventfd`, as on macOS, the engine reads the replies.
         thread.spare_wakeups.put(thread.spare_wakeups.take()?);
-        let mut reads = lock(&thread.source);
+        let mut reads = thread.source.lock();
         if reads.is_some() {
             return None;
         }
@@ -250,6 +247,6 @@ impl DirectReadGuard {
 
 impl Drop for DirectReadGuard {
     fn drop(&mut self) {
-        let _source = lock(&self.0.source).take();
+        let _source = self.0.source.lock().take();
     }
 }

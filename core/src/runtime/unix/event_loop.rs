@@ -11,12 +11,13 @@ use std::os::fd::{BorrowedFd, OwnedFd};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Wake, Waker};
 use std::time::Duration;
 
 use tokio::time::sleep;
 
+use crate::mutex::Mutex;
 use crate::runtime::engine::{Engine, Executor, RuntimeGuard, process_id};
 use crate::runtime::fork::PidCacheGuard;
 use crate::runtime::unix::Poller;
@@ -103,7 +104,7 @@ impl EventLoop {
         }
         self.run_then_poll_woken_calls(|| {
             for id in self.poller.ready_ids() {
-                let source = self.sources().by_id.get(&id).map(|(_, read)| read.clone());
+                let source = self.sources.lock().by_id.get(&id).map(|(_, read)| read.clone());
                 let Some(read) = source else { continue };
                 // Catch panics, because they must not unwind into a caller written in C.
                 if !catch_unwind(AssertUnwindSafe(|| read())).unwrap_or(false) {
@@ -135,7 +136,7 @@ impl EventLoop {
     /// switch.
     pub fn start_call(self: &Arc<Self>, work: impl Future<Output = ()> + Send + 'static) {
         let Some(call) = self.poll_first(work).filter(|call| !call.is_done()) else { return };
-        let mut calls = self.calls();
+        let mut calls = self.calls.lock();
         calls.current.push(call.clone());
         if !std::mem::replace(&mut calls.is_supervised, true) {
             self.engine.spawn(take_over_slow_calls(Arc::downgrade(self)));
@@ -203,7 +204,7 @@ impl EventLoop {
         // Duplicate the descriptor, so that the poller can remove the socket after its owner has
         // closed it.
         let socket = socket.try_clone_to_owned()?;
-        let mut sources = self.sources();
+        let mut sources = self.sources.lock();
         sources.last_id += 1;
         let id = sources.last_id;
         self.poller.add(&socket, id)?;
@@ -212,18 +213,10 @@ impl EventLoop {
     }
 
     fn unregister(&self, id: u64) {
-        let source = self.sources().by_id.remove(&id);
+        let source = self.sources.lock().by_id.remove(&id);
         if let Some((socket, _)) = &source {
             self.poller.remove(socket);
         }
-    }
-
-    fn sources(&self) -> MutexGuard<'_, RegisteredSockets> {
-        self.sources.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn calls(&self) -> MutexGuard<'_, RecentCalls> {
-        self.calls.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -231,8 +224,7 @@ impl Drop for EventLoop {
     /// Moves unfinished calls to the engine, so that a release that was never awaited still
     /// completes.
     fn drop(&mut self) {
-        let calls = self.calls.get_mut().unwrap_or_else(PoisonError::into_inner);
-        let RecentCalls { current, previous, .. } = std::mem::take(calls);
+        let RecentCalls { current, previous, .. } = std::mem::take(&mut *self.calls.lock());
         if self.is_in_original_process() {
             for call in current.iter().chain(&previous) {
                 call.move_to_engine();
@@ -251,7 +243,7 @@ async fn take_over_slow_calls(event_loop: Weak<EventLoop>) {
     while idle_intervals < MAX_IDLE_INTERVALS {
         sleep(TAKEOVER_INTERVAL).await;
         let Some(event_loop) = event_loop.upgrade() else { return };
-        let mut calls = event_loop.calls();
+        let mut calls = event_loop.calls.lock();
         let new = std::mem::take(&mut calls.current);
         idle_intervals = if new.is_empty() { idle_intervals + 1 } else { 0 };
         let old = std::mem::replace(&mut calls.previous, new);
@@ -260,7 +252,7 @@ async fn take_over_slow_calls(event_loop: Weak<EventLoop>) {
         let (_, polled): (Vec<_>, Vec<_>) = old.into_iter().partition(|call| call.move_to_engine());
         if !polled.is_empty() {
             idle_intervals = 0;
-            event_loop.calls().current.extend(polled);
+            event_loop.calls.lock().current.extend(polled);
         }
     }
 }
@@ -309,7 +301,7 @@ impl EventLoopCall {
     fn poll_once(self: &Arc<Self>) {
         self.is_woken.store(false, Ordering::SeqCst);
         let waker = Waker::from(self.clone());
-        let mut work = self.work.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut work = self.work.lock();
         let polled = work.as_mut().map(|work| work.as_mut().poll(&mut Context::from_waker(&waker)));
         if polled.is_some_and(|polled| polled.is_ready()) {
             *work = None;
@@ -341,7 +333,7 @@ impl EventLoopCall {
     /// Moves the call to the engine's thread. Returns false if the event loop is polling it right
     /// now.
     fn move_to_engine(&self) -> bool {
-        let Ok(mut work) = self.work.try_lock() else { return false };
+        let Some(mut work) = self.work.try_lock() else { return false };
         if let Some(work) = work.take() {
             self.engine.spawn(work);
         }
@@ -349,7 +341,7 @@ impl EventLoopCall {
     }
 
     fn is_done(&self) -> bool {
-        self.work.try_lock().is_ok_and(|work| work.is_none())
+        self.work.try_lock().is_some_and(|work| work.is_none())
     }
 }
 

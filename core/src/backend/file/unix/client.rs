@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::os::fd::OwnedFd;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use rustix::fs::{
     AtFlags, Mode, OFlags, Timespec, Timestamps, UTIME_NOW, openat, renameat, utimensat,
@@ -17,6 +17,7 @@ use tokio::task::AbortHandle;
 use super::{DirectoryFiles, PRIVATE_FILE_MODE};
 use crate::backend::EventSink;
 use crate::backend::file::notifications::{self, INBOX_PREFIX, inbox_name};
+use crate::mutex::Mutex;
 use crate::protocol::owner::ClientId;
 use crate::runtime::unix::make_pipe;
 
@@ -73,7 +74,7 @@ impl Inbox {
     }
 
     fn replace_reader(&self, reader: Option<AbortHandle>) {
-        let mut current = self.reader.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.reader.lock();
         if let Some(former) = std::mem::replace(&mut *current, reader) {
             former.abort();
         }

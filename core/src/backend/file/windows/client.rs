@@ -8,7 +8,7 @@ use std::io;
 use std::net::{Ipv4Addr, UdpSocket};
 use std::os::windows::fs::OpenOptionsExt;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use windows_sys::Win32::Storage::FileSystem::FILE_SHARE_READ;
 
@@ -16,6 +16,7 @@ use super::{DirectoryFiles, overwrite};
 use crate::backend::EventSink;
 use crate::backend::file::directory::first_line;
 use crate::backend::file::notifications::{self, INBOX_PREFIX, inbox_name};
+use crate::mutex::Mutex;
 use crate::protocol::owner::ClientId;
 use crate::runtime::task::OwnedTask;
 
@@ -40,7 +41,7 @@ impl Inbox {
 
     /// Creates the inbox, unless it exists.
     pub(crate) fn ensure_exists(&self, files: &DirectoryFiles) -> io::Result<()> {
-        let mut open = self.open();
+        let mut open = self.open.lock();
         if open.is_none() {
             let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
             socket.set_nonblocking(true)?;
@@ -55,12 +56,8 @@ impl Inbox {
 
     /// Removes the inbox. From now on, other clients treat this one as dead and drop its locks.
     pub(crate) fn remove(&self, directory: &str) {
-        *self.open() = None;
+        *self.open.lock() = None;
         let _ = fs::remove_file(Path::new(directory).join(inbox_name(self.id)));
-    }
-
-    fn open(&self) -> MutexGuard<'_, Option<(File, OwnedTask)>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -4,7 +4,7 @@
 //! a different server, and block the lock for a whole ttl.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -39,7 +39,7 @@ impl Node {
     pub(super) async fn clean_up<T: FromRedisValue>(self: &Arc<Self>, new: Cleanup) -> Result<T> {
         let reply = self.run(new.script, &new.call).await;
         if reply.as_ref().is_err_and(Error::is_transient) {
-            let mut backlog = self.backlog();
+            let mut backlog = self.backlog.lock();
             if backlog.is_empty() {
                 spawn(self.clone().send_backlog());
             }
@@ -55,10 +55,10 @@ impl Node {
     async fn send_backlog(self: Arc<Self>) {
         loop {
             sleep(RETRY_DELAY).await;
-            let sent = Vec::from_iter(self.backlog().values().cloned());
+            let sent = Vec::from_iter(self.backlog.lock().values().cloned());
             let requests = sent.iter().map(|(it, _)| self.run::<()>(it.script, &it.call));
             let replies = join_all(Vec::from_iter(requests)).await;
-            let mut backlog = self.backlog();
+            let mut backlog = self.backlog.lock();
             for ((cleanup, expiry), reply) in sent.iter().zip(replies) {
                 let may_retry = reply.is_err_and(|e| e.is_transient()) && Instant::now() < *expiry;
                 if !may_retry && Arc::ptr_eq(cleanup, &backlog[&cleanup.owner].0) {
@@ -69,9 +69,5 @@ impl Node {
                 return;
             }
         }
-    }
-
-    fn backlog(&self) -> MutexGuard<'_, Backlog> {
-        self.backlog.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 
+use crate::mutex::Mutex;
 use crate::name::Name;
 use crate::protocol::messages::LockRequest;
 use crate::protocol::owner::OwnerId;
@@ -70,6 +71,6 @@ impl Callers {
     }
 
     fn names(&self) -> MutexGuard<'_, BTreeMap<Name, Vec<Caller>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

@@ -1,7 +1,7 @@
 //! The requests to one server of a quorum.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use redis::{Cmd, FromRedisValue, Value, from_redis_value};
@@ -13,6 +13,7 @@ use crate::backend::redis::replies::newer_layout_error;
 use crate::backend::redis::scripts::{Script, quorum as scripts};
 use crate::backend::redis::{RedisInner, whole_millis};
 use crate::error::{Error, Result};
+use crate::mutex::Mutex;
 use crate::name::Name;
 use crate::protocol::messages::{LockRequest, Renewal};
 use crate::runtime::clock::{Instant, with_timeout};
@@ -149,7 +150,7 @@ impl Node {
 
     /// Fails if another address leads to the same server, which would then have two votes.
     pub(super) fn check_identity(&self, run_id: &str) -> Result<()> {
-        let mut run_ids = self.run_ids.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut run_ids = self.run_ids.lock();
         run_ids[self.index] = None;
         if let Some((_, twin)) = run_ids.iter().flatten().find(|(other, _)| other == run_id) {
             return Err(Error::invalid(format!(

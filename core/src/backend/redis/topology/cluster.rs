@@ -10,8 +10,8 @@
 //! A call is resent to another node only after a redirection. A node redirects before it runs
 //! anything, so no call runs twice.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -26,6 +26,7 @@ use crate::backend::redis::error::{Redirection, RequestError};
 use crate::backend::redis::script_runner::{ScriptReply, ScriptRunner};
 use crate::backend::redis::transport::connector::Connector;
 use crate::backend::redis::transport::manager::ConnectionManager;
+use crate::mutex::Mutex;
 use crate::protocol::owner::OwnerId;
 use crate::runtime::clock::{Instant, sleep, with_timeout};
 use crate::runtime::task::spawn;
@@ -209,7 +210,7 @@ impl Cluster {
 
     /// Returns the index of the node that serves `slot`, or 0 if that node is unknown.
     pub(crate) fn shard(&self, slot: u16) -> usize {
-        self.table().layout.primary_index(slot).unwrap_or_default()
+        self.table.lock().layout.primary_index(slot).unwrap_or_default()
     }
 
     /// Returns each primary's connection manager, along with one slot that the primary serves.
@@ -217,7 +218,7 @@ impl Cluster {
         self: &Arc<Self>,
     ) -> Result<Vec<(ConnectionManager, u16)>, RequestError> {
         self.ensure_layout().await?;
-        let mut table = self.table();
+        let mut table = self.table.lock();
         let primaries = table.layout.primaries();
         Ok(primaries
             .into_iter()
@@ -235,14 +236,14 @@ impl Cluster {
 
     /// Returns the connection manager for `slot`, if the current layout has a node for it.
     pub(crate) fn known_manager(&self, slot: u16) -> Option<ConnectionManager> {
-        let mut table = self.table();
+        let mut table = self.table.lock();
         let node = table.layout.primary_index(slot).filter(|_| !table.is_closed)?;
         Some(table.manager(node, &self.connector))
     }
 
     /// Returns the address of the node that serves `slot`, or of any node if that one is unknown.
     pub(crate) fn node(&self, slot: u16) -> ConnectionAddr {
-        let table = self.table();
+        let table = self.table.lock();
         let known = table.layout.primary_index(slot).map(|node| &table.layout.nodes()[node]);
         let (host, port) = known.unwrap_or(&self.seeds[0]).clone();
         ConnectionAddr::Tcp(host, port)
@@ -250,7 +251,7 @@ impl Cluster {
 
     /// Picks a node for the subscription in round-robin order, and returns its address.
     pub(crate) fn next_node(&self) -> ConnectionAddr {
-        let table = self.table();
+        let table = self.table.lock();
         let nodes = table.layout.nodes();
         let nodes = if nodes.is_empty() { &self.seeds } else { nodes };
         let next_index = self.next_index.fetch_add(1, Ordering::Relaxed);
@@ -260,7 +261,7 @@ impl Cluster {
 
     /// Closes all connections permanently.
     pub(crate) fn close(&self) {
-        let mut table = self.table();
+        let mut table = self.table.lock();
         table.is_closed = true;
         for manager in table.managers.iter().flatten() {
             manager.close();
@@ -277,7 +278,7 @@ impl Cluster {
         }
         for _ in 0..2 {
             {
-                let mut table = self.table();
+                let mut table = self.table.lock();
                 if table.is_closed {
                     return Err(RequestError::Closed);
                 }
@@ -296,14 +297,18 @@ impl Cluster {
     /// Refreshes the layout, unless a refresh has just ended. After an error or the `timeout`, the
     /// known layout stays in use.
     pub(crate) async fn try_refresh_layout(self: &Arc<Self>, timeout: Duration) {
-        if self.table().next_refresh_at <= Instant::now() {
+        if self.table.lock().next_refresh_at <= Instant::now() {
             let _ = with_timeout(timeout, self.refresh_layout()).await;
         }
     }
 
     /// Waits until a layout is known.
     async fn ensure_layout(self: &Arc<Self>) -> Result<(), RequestError> {
-        if self.table().layout.nodes().is_empty() { self.refresh_layout().await } else { Ok(()) }
+        if self.table.lock().layout.nodes().is_empty() {
+            self.refresh_layout().await
+        } else {
+            Ok(())
+        }
     }
 
     /// Returns the address in a redirection. An empty host means the host of the redirecting node.
@@ -315,7 +320,7 @@ impl Cluster {
     /// Other slots may have moved too, so this also starts a layout refresh.
     fn record_slot_move(self: &Arc<Self>, slot: u16, address: NodeAddress) -> ConnectionManager {
         let manager = {
-            let mut table = self.table();
+            let mut table = self.table.lock();
             let node = table.layout.add_node(address);
             table.layout.set_primary(slot, node);
             table.manager(node, &self.connector)
@@ -325,7 +330,7 @@ impl Cluster {
     }
 
     fn manager(&self, address: &NodeAddress) -> ConnectionManager {
-        let mut table = self.table();
+        let mut table = self.table.lock();
         let node = table.layout.add_node(address.clone());
         table.manager(node, &self.connector)
     }
@@ -344,7 +349,7 @@ impl Cluster {
     }
 
     fn start_refresh(self: &Arc<Self>) -> RefreshResult {
-        let mut table = self.table();
+        let mut table = self.table.lock();
         match &table.refresh {
             // Wait for the refresh in progress, unless its runtime has shut down and dropped the
             // sender.
@@ -367,7 +372,7 @@ impl Cluster {
     ) {
         sleep(Instant::now().until(next_refresh_at)).await;
         let fetched = self.fetch_layout().await;
-        let mut table = self.table();
+        let mut table = self.table.lock();
         table.refresh = None;
         table.refresh_interval = if fetched.is_ok() {
             MIN_REFRESH_INTERVAL
@@ -383,7 +388,7 @@ impl Cluster {
     /// Asks the nodes for the slot layout, in turn, until one replies. Each refresh starts at
     /// a different node, so that a partitioned node can't keep supplying a stale layout.
     async fn fetch_layout(&self) -> Result<SlotLayout, RequestError> {
-        let mut nodes = self.table().layout.nodes().to_vec();
+        let mut nodes = self.table.lock().layout.nodes().to_vec();
         nodes.extend(
             self.seeds.iter().filter(|seed| !nodes.contains(seed)).cloned().collect::<Vec<_>>(),
         );
@@ -420,7 +425,7 @@ impl Cluster {
         // A node outside the layout gets a temporary connection. For example, a seed's address may
         // differ from the one that the node announces.
         let manager = {
-            let mut table = self.table();
+            let mut table = self.table.lock();
             match table.layout.index_of(node) {
                 Some(index) => table.manager(index, &self.connector),
                 None => new_manager(node, &self.connector),
@@ -432,11 +437,6 @@ impl Cluster {
         let layout = SlotLayout::parse(&reply, node).ok_or(RequestError::NoNodeForSlot)?;
         // A node that has just started knows no slots. Another node may know them.
         if layout.nodes().is_empty() { Err(RequestError::NoNodeForSlot) } else { Ok(layout) }
-    }
-
-    fn table(&self) -> MutexGuard<'_, RoutingTable> {
-        // No code under this lock can panic, so the data is intact.
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

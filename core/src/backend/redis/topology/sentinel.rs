@@ -5,7 +5,7 @@
 //! `PRIMARY_CACHE_TTL` before the request. fencelock queries them instead of subscribing to
 //! `+switch-master`, because a client can miss that message without noticing.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, Shared, join_all};
@@ -22,6 +22,7 @@ use crate::backend::redis::error::RequestError;
 use crate::backend::redis::transport::connector::Connector;
 use crate::diagnostics::ADVICE;
 use crate::diagnostics::stats::Protection;
+use crate::mutex::Mutex;
 use crate::protocol::replicas::Opinion;
 use crate::runtime::clock::{Instant, sleep};
 use crate::runtime::engine::Engine;
@@ -123,7 +124,7 @@ impl Sentinels {
     pub(crate) async fn hear_all(&self, since: Instant) {
         let Ok(engine) = Engine::current() else { return };
         let round = {
-            let State { members, full_round, .. } = &mut *self.state();
+            let State { members, full_round, .. } = &mut *self.state.lock();
             full_round.take_if(|(began, _)| *began < since);
             let begin = || {
                 let replies = members.iter().filter_map(|member| {
@@ -146,7 +147,7 @@ impl Sentinels {
         primary: &ConnectionAddr,
         started: Instant,
     ) -> (Opinion, Option<String>) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let all = state.members.iter().filter_map(|member| member.view()).collect();
         let (listed, voters) = (count(&state.members[..self.listed]).0, state.voters());
         Views { all, listed, voters }.opinion(primary, started)
@@ -160,17 +161,17 @@ impl Sentinels {
     /// Returns the longest `down-after-milliseconds` of the sentinels.
     pub(crate) async fn down_after(&self) -> Option<Duration> {
         self.hear_all(Instant::now()).await;
-        self.state().members.iter().filter_map(|member| member.view()?.down_after).max()
+        self.state.lock().members.iter().filter_map(|member| member.view()?.down_after).max()
     }
 
     /// Returns true if the last query has named another primary.
     pub(crate) fn has_replaced(&self, primary: &ConnectionAddr) -> bool {
-        self.state().last_primary.as_ref() != Some(primary)
+        self.state.lock().last_primary.as_ref() != Some(primary)
     }
 
     /// Returns true if the client has found a new primary since that time.
     pub(crate) fn has_replaced_since(&self, since: Instant) -> bool {
-        self.state().replaced_at >= Some(since)
+        self.state.lock().replaced_at >= Some(since)
     }
 
     /// Waits until a query to the sentinels returns an address other than `primary`. This sends no
@@ -194,12 +195,12 @@ impl Sentinels {
     }
 
     pub(crate) fn has_named_primary(&self) -> bool {
-        self.state().last_primary.is_some()
+        self.state.lock().last_primary.is_some()
     }
 
     /// Closes the connections permanently.
     pub(crate) fn close(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.is_closed = true;
         state.members.iter().for_each(|member| member.manager.close());
     }
@@ -210,7 +211,7 @@ impl Sentinels {
         waits_for: fn(&Member) -> bool,
     ) -> Result<ConnectionAddr, RequestError> {
         let engine = Engine::current().map_err(|_| RequestError::RuntimeShutDown)?;
-        let (members, limit) = (self.state().members.clone(), self.limit(limit));
+        let (members, limit) = (self.state.lock().members.clone(), self.limit(limit));
         let (mut replies, mut awaited) = (FuturesUnordered::new(), 0);
         for member in members.into_iter().filter(|it| it.has_vote() || !it.has_just_failed()) {
             let (is_awaited, is_listed) = (waits_for(&member), member.announced_id.is_none());
@@ -225,7 +226,7 @@ impl Sentinels {
             awaited -= usize::from(is_awaited);
             match reply {
                 Some(Ok(view)) => {
-                    let (primary, voters) = (view.primary.clone(), self.state().voters());
+                    let (primary, voters) = (view.primary.clone(), self.state.lock().voters());
                     votes.push(view);
                     if distinct(votes.iter().filter(|it| it.primary == primary)).len() * 2 > voters
                     {
@@ -255,7 +256,7 @@ impl Sentinels {
 
     /// Records the outcome of a vote.
     fn accept(&self, primary: ConnectionAddr, has_majority: bool) -> ConnectionAddr {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if !state.is_closed {
             self.discover(&mut state.members, &primary, has_majority);
         }
@@ -318,9 +319,5 @@ impl Sentinels {
 
     fn limit(&self, limit: Duration) -> Duration {
         limit.min(self.connector.timeout() / 2)
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

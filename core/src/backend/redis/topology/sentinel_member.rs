@@ -1,6 +1,6 @@
 //! Queries one sentinel, and keeps its last reply.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use redis::{ConnectionAddr, Value, from_redis_value};
@@ -11,6 +11,7 @@ use super::sentinel_view::{Replies, View};
 use crate::backend::redis::error::RequestError;
 use crate::backend::redis::transport::connector::Connector;
 use crate::backend::redis::transport::manager::ConnectionManager;
+use crate::mutex::Mutex;
 use crate::runtime::clock::{Instant, with_timeout};
 use crate::runtime::engine::Engine;
 
@@ -55,7 +56,7 @@ impl Member {
     }
 
     pub(super) fn view(&self) -> Option<Arc<View>> {
-        self.state().view.clone()
+        self.state.lock().view.clone()
     }
 
     /// Returns false for an announced address that has never worked, as behind NAT.
@@ -65,17 +66,17 @@ impl Member {
 
     /// Returns true unless this sentinel is known to have another id, or has failed at another address.
     pub(super) fn may_be(&self, id: &str, address: &ConnectionAddr) -> bool {
-        let state = self.state();
+        let state = self.state.lock();
         let known = state.view.as_ref().and_then(|view| view.id.as_deref());
         self.address == *address || state.failures == 0 && known.is_none_or(|known| known == id)
     }
 
     pub(super) fn has_failed(&self) -> bool {
-        self.state().failures > 0
+        self.state.lock().failures > 0
     }
 
     pub(super) fn has_just_failed(&self) -> bool {
-        Instant::now() < self.state().skipped_until
+        Instant::now() < self.state.lock().skipped_until
     }
 
     /// Queries the sentinel in its own task, so that the outcome is recorded even if the caller
@@ -88,7 +89,7 @@ impl Member {
         let (result, outcome) = oneshot::channel();
         engine.spawn(async move {
             let reply = with_timeout(limit, self.query()).await;
-            let (has_vote, mut state) = (self.has_vote(), self.state());
+            let (has_vote, mut state) = (self.has_vote(), self.state.lock());
             if let Some(Ok(view)) = &reply {
                 // Queries that have waited for one connection can end in any order.
                 let newer = state.view.take().filter(|it| it.asked_at > view.asked_at);
@@ -142,9 +143,5 @@ impl Member {
             return Err(RequestError::no_primary("one has another id than it has announced"));
         }
         Ok(Arc::new(view))
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

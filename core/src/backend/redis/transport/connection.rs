@@ -2,8 +2,8 @@
 
 use std::io;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -24,6 +24,7 @@ use crate::backend::redis::replies::is_not_primary;
 use crate::backend::redis::runs::Primary;
 use crate::backend::redis::topology::endpoint::Endpoint;
 use crate::backend::redis::topology::sentinel::{PRIMARY_CACHE_TTL, Sentinels};
+use crate::mutex::Mutex;
 use crate::runtime::clock::{Instant, with_timeout};
 use crate::runtime::task::{OwnedTask, spawn};
 
@@ -271,11 +272,11 @@ impl Connection {
     }
 
     pub(in crate::backend::redis) fn primary(&self) -> Option<Arc<Primary>> {
-        self.primary.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.primary.lock().clone()
     }
 
     pub(in crate::backend::redis) fn set_primary(&self, primary: Option<Arc<Primary>>) {
-        *self.primary.lock().unwrap_or_else(PoisonError::into_inner) = primary;
+        *self.primary.lock() = primary;
     }
 
     /// Runs a task when the connection breaks or is dropped. Only the first call counts.
@@ -379,7 +380,7 @@ impl Connection {
     /// Returns true if nothing has arrived for `SILENCE_TIMEOUT` since a timed-out request was
     /// sent.
     fn has_gone_silent(&self) -> bool {
-        let mut first_timed_out_request = self.first_timed_out_request();
+        let mut first_timed_out_request = self.first_timed_out_request.lock();
         match *first_timed_out_request {
             Some((sent, read_count)) if read_count == self.state.read_count() => {
                 sent.until(Instant::now()) >= SILENCE_TIMEOUT
@@ -390,10 +391,6 @@ impl Connection {
                 false
             }
         }
-    }
-
-    fn first_timed_out_request(&self) -> MutexGuard<'_, Option<(Instant, u64)>> {
-        self.first_timed_out_request.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -431,7 +428,7 @@ impl Drop for InFlightGuard<'_> {
     fn drop(&mut self) {
         let silent = self.read_count == self.connection.state.read_count();
         if !self.is_complete && silent && self.sent_at.until(Instant::now()) >= MAX_WRITE_DELAY {
-            let mut first_timed_out_request = self.connection.first_timed_out_request();
+            let mut first_timed_out_request = self.connection.first_timed_out_request.lock();
             // Timeouts differ, so an earlier request can time out after a later one.
             if first_timed_out_request.is_none_or(|(sent, read_count)| {
                 read_count != self.read_count || self.sent_at < sent

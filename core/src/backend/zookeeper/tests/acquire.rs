@@ -125,7 +125,7 @@ async fn g7_twenty_creates_that_are_cancelled_in_flight_leave_no_node() {
         }
         assert_eq!(fixture.nodes().await.len(), 1, "{layout}");
         fixture.release(&holder).await;
-        assert!(fixture.zookeeper.inner.nodes().is_empty());
+        assert!(fixture.zookeeper.inner.nodes.lock().is_empty());
     }
 }
 

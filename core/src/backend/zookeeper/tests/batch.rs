@@ -55,7 +55,8 @@ async fn g4_many_locks_are_listed_and_released_in_few_requests() {
     assert!(fixture.release_batch(&leases).await);
     assert_eq!(fixture.take_plain_requests(), []);
     assert_eq!(fixture.count_locks().await, 0);
-    wait_until("no tracked nodes", || async { fixture.zookeeper.inner.nodes().is_empty() }).await;
+    wait_until("no tracked nodes", || async { fixture.zookeeper.inner.nodes.lock().is_empty() })
+        .await;
 }
 
 /// After a reconnect, all holders set their watches again, just when a heartbeat is urgent.

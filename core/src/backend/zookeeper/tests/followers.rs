@@ -139,7 +139,7 @@ async fn g5_names_after_a_busy_one_are_never_touched() {
     fixture.create_foreign_node("lock-").await;
     let cart = cart();
     assert_eq!(take(&fixture.zookeeper, &cart).await.len(), 1);
-    assert_eq!(fixture.zookeeper.inner.nodes().len(), 1);
+    assert_eq!(fixture.zookeeper.inner.nodes.lock().len(), 1);
     let busy_first = cart_with_limit(1, ["n", "x", "y"]);
     let (reply, grants) =
         send(&fixture.zookeeper, &busy_first, AcquireMode::Enqueue).await.unwrap();
@@ -212,9 +212,9 @@ async fn g7_a_follower_that_could_not_be_released_is_never_created() {
     assert_eq!(take(&fixture.zookeeper, &cart).await.len(), 1);
     assert_eq!(fixture.node_counts(&cart).await, [1, 0, 0, 0]);
     // If the waiter itself is rejected, the client forgets its followers too.
-    let tracked = fixture.zookeeper.inner.nodes().len();
+    let tracked = fixture.zookeeper.inner.nodes.lock().len();
     send(&fixture.zookeeper, &self::cart()[1..].to_vec(), AcquireMode::Try).await.unwrap_err();
-    assert_eq!(fixture.zookeeper.inner.nodes().len(), tracked);
+    assert_eq!(fixture.zookeeper.inner.nodes.lock().len(), tracked);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -253,7 +253,7 @@ async fn g7_followers_that_withdraw_before_the_reply_leave_no_node() {
         futures_util::future::join(withdraw(&fixture.zookeeper, &cart[1..]), end_hold).await;
         expect_granted(expect_soon("the retry", retry).await.unwrap());
         assert_eq!(fixture.node_counts(&cart).await, [1, 0, 0, 0], "{held:?} {is_lost}");
-        assert_eq!(fixture.zookeeper.inner.nodes().len(), 1);
+        assert_eq!(fixture.zookeeper.inner.nodes.lock().len(), 1);
     }
 }
 

@@ -219,7 +219,7 @@ async fn g7_a_throttled_request_leaves_no_node_and_costs_no_place_in_the_queue()
 async fn g2_a_throttled_read_or_write_does_not_fail_the_check_of_a_plain_node() {
     let fixture = Fixture::with_layout("plain").await;
     let (holder, _) = fixture.hold(TTL).await;
-    let node = fixture.zookeeper.inner.nodes()[&holder.owner].clone();
+    let node = fixture.zookeeper.inner.nodes.lock()[&holder.owner].clone();
     for op in [Op::Exists, Op::Multi] {
         throttle_once(&fixture, op);
         assert_eq!(fixture.heartbeat(&holder).check_held_node(&node).await, Ok(()), "{op:?}");

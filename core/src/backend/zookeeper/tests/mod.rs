@@ -172,7 +172,7 @@ impl Fixture {
 
     /// Returns the session of a waiter.
     fn heartbeat(&self, waiter: &LockRequest) -> Arc<Heartbeat> {
-        let nodes = self.zookeeper.inner.nodes();
+        let nodes = self.zookeeper.inner.nodes.lock();
         nodes[&waiter.owner].heartbeat().expect("a session")
     }
 

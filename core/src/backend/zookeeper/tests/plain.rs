@@ -19,7 +19,7 @@ async fn replace_directory(fixture: &Fixture, successor: &str) {
 }
 
 fn path_of(fixture: &Fixture, waiter: &LockRequest) -> String {
-    fixture.zookeeper.inner.nodes()[&waiter.owner].path().unwrap().to_owned()
+    fixture.zookeeper.inner.nodes.lock()[&waiter.owner].path().unwrap().to_owned()
 }
 
 async fn renew(fixture: &Fixture, renewal: Renewal) -> RenewReply {

@@ -21,7 +21,7 @@ fn long_names(count: usize) -> impl Iterator<Item = String> {
 /// Returns the bytes that each session's paths take in the transaction that ends the session.
 fn session_sizes(backend: &ZooKeeper, chroot: &str) -> HashMap<i64, usize> {
     let mut sizes = HashMap::new();
-    for node in backend.inner.nodes().values() {
+    for node in backend.inner.nodes.lock().values() {
         let size = sizes.entry(node.heartbeat().unwrap().session.id()).or_default();
         *size += 4 + chroot.len() + node.path().unwrap().len();
     }

@@ -3,7 +3,7 @@
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Waker};
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use tokio::time::sleep;
 
 use super::readers::Readers;
 use super::shared_socket::SharedSocket;
+use crate::mutex::Mutex;
 
 /// The time that callers get to read their own replies, before the engine looks for a disconnect.
 const DISCONNECT_CHECK_DELAY: Duration = Duration::from_millis(50);
@@ -90,7 +91,7 @@ impl DirectDriver {
     /// Writes the queued requests and reads the replies. Pass `readable` if data may have arrived
     /// since the last read. Returns false if the connection is closed.
     pub(crate) fn drive(self: &Arc<Self>, readable: bool) -> bool {
-        let mut io_future = self.io_future.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut io_future = self.io_future.lock();
         // Take the I/O future out while polling it. If it panics, it isn't put back, so the
         // connection counts as closed.
         let Some(mut future) = io_future.take() else { return false };

@@ -8,7 +8,7 @@
 use std::os::fd::{BorrowedFd, OwnedFd};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, MutexGuard, Weak};
 
 use tokio::io::unix::AsyncFd;
 use tokio::runtime::Handle;
@@ -17,6 +17,7 @@ use tokio::time::sleep;
 
 use super::direct::DirectDriver;
 use super::shared_socket::FALLBACK_POLL_INTERVAL;
+use crate::mutex::Mutex;
 use crate::runtime::engine::{Executor, ExecutorId, caller_executor};
 use crate::runtime::unix::blocked::{DirectReadGuard, ReadSource};
 use crate::runtime::unix::event_loop::SocketRegistration;
@@ -153,7 +154,7 @@ impl Readers {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<Reader>> {
-        self.readers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.readers.lock()
     }
 }
 
