@@ -2,7 +2,6 @@
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
-use std::time::Duration;
 
 use super::{Backend, ReplyFuture};
 use crate::backend::EventSink;
@@ -13,7 +12,8 @@ use crate::error::{Error, Result};
 use crate::mutex::Mutex;
 use crate::name::Name;
 use crate::protocol::messages::{
-    AcquireMode, AcquireReply, LockRequest, Predecessor, ReleaseReply, RenewReply, Renewal,
+    AcquireMode, AcquireReply, FollowerGrants, LockRequest, Predecessor, Release, ReleaseReply,
+    RenewReply, Renewal,
 };
 use crate::protocol::owner::ClientId;
 use crate::protocol::table::{LockRecord, LockRecordContext, Owner};
@@ -51,22 +51,6 @@ impl MemoryBackend {
         memory.namespace.lock().env.clients.insert(memory.client, Arc::downgrade(events));
         Ok(memory)
     }
-
-    /// Releases a lease or withdraws a waiter. No tombstone is needed, because in-memory requests
-    /// can't arrive late.
-    fn release_or_withdraw(
-        &self,
-        waiter: &LockRequest,
-        token: Option<Token>,
-        cooldown: Duration,
-    ) -> ReplyFuture<ReleaseReply> {
-        let owner = waiter.owner;
-        ready_reply(
-            self.namespace.lock().update_record(&waiter.name, |record, env| {
-                record.release(owner, token, cooldown, env)
-            }),
-        )
-    }
 }
 
 impl Drop for MemoryBackend {
@@ -86,32 +70,28 @@ fn ready_reply<T: Send + 'static>(value: T) -> ReplyFuture<T> {
 }
 
 impl Backend for MemoryBackend {
-    fn acquire(&self, waiter: &Arc<LockRequest>, mode: AcquireMode) -> ReplyFuture<AcquireReply> {
+    fn acquire(
+        &self,
+        waiter: &Arc<LockRequest>,
+        mode: AcquireMode,
+        _: &[Arc<LockRequest>],
+    ) -> ReplyFuture<(AcquireReply, FollowerGrants)> {
         let owner = Owner::new(waiter, self.client);
-        ready_reply(
-            self.namespace
-                .lock()
-                .update_record(&waiter.name, |record, env| record.acquire(owner, mode, env)),
-        )
+        let reply = self
+            .namespace
+            .lock()
+            .update_record(&waiter.name, |record, env| record.acquire(owner, mode, env));
+        ready_reply((reply, Vec::new()))
     }
 
+    /// No tombstone is needed, because requests can't arrive late.
     fn release(
         &self,
-        waiter: &Arc<LockRequest>,
-        token: Option<Token>,
-        _tombstone: bool,
+        Release { waiter, token, cooldown, .. }: Release,
     ) -> ReplyFuture<ReleaseReply> {
-        self.release_or_withdraw(waiter, token, Duration::ZERO)
-    }
-
-    fn release_with_cooldown(
-        &self,
-        waiter: &Arc<LockRequest>,
-        token: Token,
-        _tombstone: bool,
-        cooldown: Duration,
-    ) -> ReplyFuture<ReleaseReply> {
-        self.release_or_withdraw(waiter, Some(token), cooldown)
+        ready_reply(self.namespace.lock().update_record(&waiter.name, |record, env| {
+            record.release(waiter.owner, token, cooldown, env)
+        }))
     }
 
     fn transfer(&self, from: Predecessor, to: &Arc<LockRequest>) -> ReplyFuture<AcquireReply> {
@@ -148,18 +128,11 @@ impl Backend for MemoryBackend {
         ready_reply(infos)
     }
 
-    fn force_release(&self, name: &Name) -> ReplyFuture<bool> {
-        ready_reply(
-            self.namespace.lock().update_record(name, |record, env| record.force_release(env)),
-        )
-    }
-
-    fn force_release_lease(&self, name: &Name, token: Token) -> ReplyFuture<bool> {
-        ready_reply(
-            self.namespace
-                .lock()
-                .update_record(name, |record, env| record.force_release_lease(token, env)),
-        )
+    fn force_release(&self, name: &Name, token: Option<Token>) -> ReplyFuture<bool> {
+        ready_reply(self.namespace.lock().update_record(name, |record, env| match token {
+            Some(token) => record.force_release_lease(token, env),
+            None => record.force_release(env),
+        }))
     }
 
     fn guarantees(&self) -> ReplyFuture<Vec<Guarantee>> {

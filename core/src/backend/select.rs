@@ -23,6 +23,8 @@ use crate::diagnostics::guarantees::Guarantee;
 use crate::error::{Error, ErrorKind, Result};
 use crate::protocol::instant::{Instant, stall_grace};
 use crate::runtime::clock::{sleep, with_timeout};
+#[cfg(feature = "redis")]
+use crate::runtime::task::spawn;
 
 /// The delay between two attempts to connect during a failover.
 const FAILOVER_RETRY_DELAY: Duration = Duration::from_millis(250);
@@ -133,6 +135,8 @@ async fn connect_once(
     settings: &Settings,
     events: Arc<dyn EventSink>,
 ) -> Result<Arc<dyn Backend>> {
+    #[cfg(feature = "redis")]
+    let advise = |risk| _ = settings.gives_advice.then(|| spawn(warn_if_eviction_enabled(risk)));
     match url.backend_kind()? {
         #[cfg(feature = "memory")]
         BackendKind::Memory => {
@@ -142,11 +146,15 @@ async fn connect_once(
         BackendKind::File => Ok(Arc::new(file::FileBackend::open(url, events)?)),
         #[cfg(feature = "redis")]
         BackendKind::Redis => {
-            Ok(Arc::new(Box::pin(redis::Redis::connect(url, settings, events)).await?))
+            let redis = Box::pin(redis::Redis::connect(url, settings, events)).await?;
+            advise(redis.eviction_risk());
+            Ok(Arc::new(redis))
         }
         #[cfg(feature = "redis")]
         BackendKind::Quorum => {
-            Ok(Arc::new(Box::pin(redis::Quorum::connect(url, settings, events)).await?))
+            let quorum = Box::pin(redis::Quorum::connect(url, settings, events)).await?;
+            advise(quorum.eviction_risk());
+            Ok(Arc::new(quorum))
         }
         #[cfg(feature = "mongodb")]
         BackendKind::MongoDb => {

@@ -1,5 +1,6 @@
 //! The URL and the settings of a client.
 
+pub(crate) mod capabilities;
 pub(crate) mod environment;
 pub(crate) mod passwords;
 pub(crate) mod pem;

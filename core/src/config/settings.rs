@@ -1,9 +1,10 @@
-//! Validated client options, and the features that each kind of backend supports.
+//! Validated client options, and the options that each kind of backend supports.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::capabilities::Capabilities;
 use super::reloaded::anchor;
 use super::replicas::Replicas;
 use super::slips::check_place;
@@ -13,7 +14,6 @@ use crate::options::range::show;
 use crate::options::table::{CLIENT, TTLS};
 use crate::options::{ClientOptions, NodeLayout};
 use crate::protocol::runs::DEFAULT_GRACE_PERIOD;
-use crate::protocol::timing::PollSchedule;
 use crate::runtime::resolver::Resolver;
 use crate::runtime::system::{host_name, process_id};
 
@@ -33,68 +33,6 @@ pub(crate) enum BackendKind {
     Quorum,
     MongoDb,
     ZooKeeper,
-}
-
-impl BackendKind {
-    /// Returns how often waiters poll the backend, and how long a queue entry survives without a
-    /// poll.
-    pub(crate) fn poll_schedule(self) -> PollSchedule {
-        if self == BackendKind::MongoDb { PollSchedule::SLOW } else { PollSchedule::FAST }
-    }
-
-    /// Returns the most readers or permits of one name that a client sends together. MongoDB
-    /// repeats an update each time that another one changes the document first.
-    pub(crate) fn burst(self) -> u16 {
-        if self == BackendKind::MongoDb { 4 } else { 32 }
-    }
-
-    /// Returns the most acquires of one kind whose first requests a client has in flight, over all
-    /// names. Renewals and releases then never wait behind a long backlog.
-    ///
-    /// Only backends that write to a majority's disks need a limit.
-    pub(crate) fn request_slots(self) -> Option<u16> {
-        matches!(self, BackendKind::MongoDb | BackendKind::ZooKeeper).then_some(32)
-    }
-
-    /// Returns the most attempts of one request whose replies a call awaits at the same time.
-    ///
-    /// Redis gets only two, because a much later reply may come from a primary that a failover has
-    /// replaced. The attempts of a quorum would undo each other's votes.
-    pub(crate) fn attempts_in_flight(self) -> u32 {
-        match self {
-            BackendKind::MongoDb | BackendKind::ZooKeeper => 5,
-            BackendKind::Redis => 2,
-            BackendKind::Quorum | BackendKind::File | BackendKind::Memory => 1,
-        }
-    }
-
-    /// Returns true if clients can take turns. Without a server, there is no round trip to save.
-    pub(crate) fn has_turns(self) -> bool {
-        !matches!(self, BackendKind::Memory | BackendKind::File)
-    }
-
-    /// Returns the age at which the backend must be asked to [watch](crate::backend::Backend::watch) a lease.
-    pub(crate) fn watch_delay(self) -> Option<Duration> {
-        match self {
-            BackendKind::Redis => Some(crate::protocol::timing::WATCH_DELAY),
-            // An open change stream makes each write of the server's other users more expensive.
-            BackendKind::MongoDb => Some(Duration::from_secs(2)),
-            _ => None,
-        }
-    }
-
-    /// Returns true if the backend has [`release_batch`](crate::backend::Backend::release_batch).
-    pub(crate) fn has_batch_release(self) -> bool {
-        matches!(self, BackendKind::Redis | BackendKind::MongoDb | BackendKind::ZooKeeper)
-    }
-
-    /// Returns true if leases are tied to a session that the backend keeps alive.
-    ///
-    /// The watchdog doesn't renew such leases. The backend extends them through
-    /// [`EventSink::on_lease_extended`](crate::backend::EventSink::on_lease_extended).
-    pub(crate) fn uses_sessions(self) -> bool {
-        self == BackendKind::ZooKeeper
-    }
 }
 
 impl std::fmt::Display for BackendKind {
@@ -216,6 +154,7 @@ impl ClientOptions {
         };
         Ok(Settings {
             backend_kind,
+            capabilities: backend_kind.capabilities(),
             server: "the server".into(),
             resolver: Resolver::default(),
             longest_ttl,
@@ -242,6 +181,7 @@ impl ClientOptions {
             },
             sentinel: self.sentinel,
             lazy: self.lazy.unwrap_or(false),
+            gives_advice: true,
             language: self.language.unwrap_or("rust"),
         })
     }
@@ -251,6 +191,7 @@ impl ClientOptions {
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     pub(crate) backend_kind: BackendKind,
+    pub(crate) capabilities: Capabilities,
     /// The server as errors name it, such as "the server at db:6379".
     pub(crate) server: Arc<str>,
     pub(crate) resolver: Resolver,
@@ -273,6 +214,8 @@ pub(crate) struct Settings {
     pub(crate) tls: TlsFiles,
     pub(crate) sentinel: Credentials,
     pub(crate) lazy: bool,
+    /// False if the parent process has already warned about the settings of the server.
+    pub(crate) gives_advice: bool,
     language: &'static str,
 }
 
@@ -282,16 +225,16 @@ impl Settings {
     pub(crate) fn retry_interval(&self) -> Duration {
         let timeout = self.request_timeout;
         match self.backend_kind {
-            kind @ BackendKind::MongoDb => {
-                (timeout / kind.attempts_in_flight()).max(DEFAULT_REQUEST_TIMEOUT).min(timeout)
-            }
+            BackendKind::MongoDb => (timeout / self.capabilities.attempts_in_flight)
+                .max(DEFAULT_REQUEST_TIMEOUT)
+                .min(timeout),
             _ => timeout,
         }
     }
 
     /// Returns how long a late reply to an attempt is still accepted after a retry.
     pub(crate) fn late_reply_timeout(&self) -> Duration {
-        self.retry_interval() * self.backend_kind.attempts_in_flight()
+        self.retry_interval() * self.capabilities.attempts_in_flight
     }
 
     /// Validates the name of a lock.

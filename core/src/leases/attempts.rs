@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 
-use crate::config::settings::{BackendKind, Settings};
+use crate::config::settings::Settings;
 use crate::error::{Error, Result};
 use crate::runtime::clock::Instant;
 
@@ -30,9 +30,9 @@ impl<T, F: Future<Output = Result<T>> + Unpin> Attempts<F> {
         Attempts {
             newest: None,
             overdue: Vec::new(),
-            max_overdue: settings.backend_kind.attempts_in_flight() as usize - 1,
+            max_overdue: settings.capabilities.attempts_in_flight as usize - 1,
             retry_interval: settings.retry_interval(),
-            must_drop_one: settings.backend_kind == BackendKind::Redis,
+            must_drop_one: settings.capabilities.suspects_silence,
         }
     }
 

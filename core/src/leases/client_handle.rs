@@ -40,7 +40,7 @@ impl ClientHandle {
 
     /// Only checks the configuration, so that a process can still fork without any thread.
     pub(crate) fn lazy(url: BackendUrl, settings: Settings) -> Result<Self> {
-        let events = Arc::new(Registry::new(settings.backend_kind.watch_delay()));
+        let events = Arc::new(Registry::new(settings.capabilities.watch_delay));
         let checked = without_engine(|| validate_config(&url, &settings, events));
         checked.map_err(|error| url.without_secrets(error))?;
         Ok(Self::new(url, settings))

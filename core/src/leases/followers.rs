@@ -12,10 +12,10 @@ use tokio_util::task::TaskTracker;
 
 use super::client_inner::{ClientInner, ClientRef};
 use super::withdrawal::Withdrawal;
-use crate::backend::{Backend, ReplyFuture};
+use crate::backend::{AcquireOne, Backend, FollowerPlan, ReplyFuture};
 use crate::error::{Error, Result};
 use crate::name::Name;
-use crate::protocol::messages::{AcquireMode, AcquireReply, FollowerGrants, LockRequest};
+use crate::protocol::messages::{AcquireMode, AcquireReply, FollowerGrants, LockRequest, Release};
 use crate::protocol::owner::OwnerId;
 use crate::protocol::runs::GrantHistory;
 use crate::protocol::timing::Validity;
@@ -75,24 +75,27 @@ impl Followers {
     ) -> ReplyFuture<AcquireReply> {
         let backend = self.client.backend.clone();
         if !std::mem::take(&mut self.may_send) || self.has_missed_reply {
-            return backend.acquire(waiter, mode);
+            return backend.acquire_one(waiter, mode);
         }
         let next = self.names.as_slice();
-        let together = backend.max_followers(waiter, next);
-        // Two tries with separate requests could each get a part of the names, and both would fail.
-        let is_separate =
-            together == 0 && mode == AcquireMode::Enqueue && backend.asks_separately();
-        let most = if is_separate { MAX_SEPARATE_FOLLOWERS } else { together };
+        let (most, is_separate) = match backend.plan_followers(waiter, next) {
+            FollowerPlan::Together(count) => (count, false),
+            FollowerPlan::Separately if mode == AcquireMode::Enqueue => {
+                (MAX_SEPARATE_FOLLOWERS, true)
+            }
+            // Two tries with separate requests could each get a part of the names, and both would fail.
+            FollowerPlan::Separately => (0, false),
+        };
         let next = &next[..next.len().min(most).min(self.misses_left)];
         // A follower must not pass the callers that wait in this client.
         let next = &next[..self.client.local_queues.count_unwanted(next)];
         if next.is_empty() {
-            return backend.acquire(waiter, mode);
+            return backend.acquire_one(waiter, mode);
         }
         let requests: Arc<[_]> = next.iter().map(|name| follower(waiter, name)).collect();
         let request = match is_separate {
             true => Box::pin(ask_separately(backend.clone(), waiter.clone(), requests.clone())),
-            false => backend.acquire_with_followers(waiter, mode, &requests),
+            false => backend.acquire(waiter, mode, &requests),
         };
         let ((sender, reply), waiter) = (oneshot::channel(), waiter.clone());
         self.misses_left -= requests.len();
@@ -102,7 +105,7 @@ impl Followers {
                 Ok((reply, grants)) => (Ok(reply), grants),
                 Err(error) if may_have_written(&error) => return Err(error),
                 // The error may be a follower's. If it is the waiter's, no name was granted.
-                Err(_) => match backend.acquire(&waiter, mode).await {
+                Err(_) => match backend.acquire_one(&waiter, mode).await {
                     Err(error) if !may_have_written(&error) => (Err(error), Vec::new()),
                     reply => return reply,
                 },
@@ -187,7 +190,7 @@ fn may_have_written(error: &Error) -> bool {
     error.is_transient() || error.was_request_applied()
 }
 
-/// Does the work of [`Backend::acquire_with_followers`] in two rounds of concurrent requests.
+/// Does the work of [`Backend::acquire`] in two rounds of concurrent requests.
 ///
 /// The first round looks at the followers, so that only a race takes a name behind a busy one.
 async fn ask_separately(
@@ -195,7 +198,7 @@ async fn ask_separately(
     waiter: Arc<LockRequest>,
     followers: Arc<[Arc<LockRequest>]>,
 ) -> Result<(AcquireReply, FollowerGrants)> {
-    let reply = backend.acquire(&waiter, AcquireMode::Enqueue);
+    let reply = backend.acquire_one(&waiter, AcquireMode::Enqueue);
     let infos = join_all(followers.iter().map(|it| backend.inspect(&it.name)));
     let (reply, infos) = join(reply, infos).await;
     let reply = reply?;
@@ -203,7 +206,8 @@ async fn ask_separately(
         return Ok((reply, Vec::new()));
     }
     let free = infos.iter().take_while(|info| info.as_ref().is_ok_and(|it| !it.is_in_use()));
-    let tries = followers.iter().take(free.count()).map(|it| backend.acquire(it, AcquireMode::Try));
+    let tries =
+        followers.iter().take(free.count()).map(|it| backend.acquire_one(it, AcquireMode::Try));
     let (mut grants, mut surplus) = (Vec::new(), Vec::new());
     for (index, reply) in join_all(tries).await.into_iter().enumerate() {
         match reply? {
@@ -211,7 +215,7 @@ async fn ask_separately(
                 grants.push((token, validity));
             }
             AcquireReply::Granted(token, _) => {
-                surplus.push(backend.release(&followers[index], Some(token), false));
+                surplus.push(backend.release(Release::new(&followers[index], Some(token), false)));
             }
             _ => {}
         }

@@ -17,7 +17,7 @@ pub(crate) async fn force_release(
     token: Option<Token>,
 ) -> Result<bool> {
     // The server only knows the first token of a turn, and only exclusive leases take turns.
-    let has_turns = client.settings.backend_kind.has_turns();
+    let has_turns = client.settings.capabilities.has_turns;
     let is_target = |first: Token, is_exclusive: bool| {
         token.is_none_or(|token| first == token || is_exclusive && first.has_in_block(token))
     };
@@ -26,15 +26,12 @@ pub(crate) async fn force_release(
         held.waiter.name == *name && is_target(held.token, has_turns && held.waiter.limit == 1)
     });
     let _own = BrokenGrants { client, owners: own.iter().map(|held| held.waiter.owner).collect() };
-    let Some(token) = token else { return client.backend.force_release(name).await };
-    let has_ended = client.backend.force_release_lease(name, token).await?;
-    if has_ended || !has_turns {
-        return Ok(has_ended);
-    }
+    let has_ended = client.backend.force_release(name, token).await?;
+    let Some(token) = token.filter(|_| has_turns && !has_ended) else { return Ok(has_ended) };
     let holders = client.backend.inspect(name).await?.holders;
     let mut firsts = holders.iter().filter(|it| it.limit == Some(1)).filter_map(|it| it.token);
     match firsts.find(|first| *first != token && is_target(*first, true)) {
-        Some(first) => client.backend.force_release_lease(name, first).await,
+        Some(first) => client.backend.force_release(name, Some(first)).await,
         None => Ok(false),
     }
 }

@@ -37,8 +37,7 @@ impl ClientInner {
         turn_entry: Option<QueueEntry>,
         now: Instant,
     ) -> Arc<HeldLease> {
-        let (limits, is_in_session) =
-            (options.limits(), self.settings.backend_kind.uses_sessions());
+        let (limits, is_in_session) = (options.limits(), self.settings.capabilities.uses_sessions);
         let (mut held, previous);
         match origin {
             Origin::Backend { waiter, grant, timeout, needs_tombstone } => {

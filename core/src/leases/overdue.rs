@@ -10,7 +10,7 @@ use tokio::sync::Semaphore;
 
 use super::client_inner::ClientInner;
 use crate::backend::reply_within;
-use crate::protocol::messages::LockRequest;
+use crate::protocol::messages::{LockRequest, Release};
 use crate::protocol::timing::MAX_BACKOFF;
 use crate::runtime::clock::sleep;
 
@@ -48,7 +48,9 @@ pub(super) fn keep_withdrawing(
         while let Some(waiter) = waiters.pop_front()
             && let Ok(_turn) = active.acquire().await
         {
-            let reply = reply_within(timeout, "", backend.release(&waiter, None, tombstone)).await;
+            let reply =
+                reply_within(timeout, "", backend.release(Release::new(&waiter, None, tombstone)))
+                    .await;
             if reply.is_err_and(|error| error.is_transient()) {
                 waiters.push_back(waiter);
                 sleep(MAX_BACKOFF).await;

@@ -14,7 +14,7 @@ use super::release::closed_for_a_while;
 use super::retry::Retry;
 use crate::backend::reply_within;
 use crate::error::{Error, Result};
-use crate::protocol::messages::{LockRequest, ReleaseReply};
+use crate::protocol::messages::{LockRequest, Release, ReleaseReply};
 use crate::protocol::timing::RETRY_TIME;
 use crate::runtime::clock::{self, Instant};
 
@@ -100,7 +100,8 @@ async fn withdraw_once(
     tombstone: bool,
 ) -> Vec<Arc<LockRequest>> {
     let timeout = client.settings.retry_interval();
-    let send = |it| reply_within(timeout, "", client.backend.release(it, None, tombstone));
+    let send =
+        |it| reply_within(timeout, "", client.backend.release(Release::new(it, None, tombstone)));
     let replies = join_all(waiters.iter().map(send)).await;
     let failed =
         waiters.iter().zip(replies).filter(|it| it.1.as_ref().is_err_and(Error::is_transient));
@@ -117,6 +118,6 @@ async fn send_withdrawal(
     let settings = &client.settings;
     let until = Instant::now().plus(waiter.ttl.min(RETRY_TIME).max(settings.request_timeout));
     let retry = Retry { timeout, settings, until, lease: None };
-    let reply = retry.run(|| client.backend.release(waiter, None, tombstone)).await;
+    let reply = retry.run(|| client.backend.release(Release::new(waiter, None, tombstone))).await;
     reply.map_err(|e| e.for_lock(&waiter.name))
 }

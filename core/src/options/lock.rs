@@ -240,7 +240,7 @@ impl LockOptions {
         self.renew
             && self.holder_limit() == 1
             && self.min_hold.is_zero()
-            && settings.backend_kind.has_turns()
+            && settings.capabilities.has_turns
     }
 
     /// Returns the maximum number of concurrent holders that this lock allows, including itself.

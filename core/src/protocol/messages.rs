@@ -87,6 +87,25 @@ pub(crate) struct Queued {
     pub(crate) foreign: bool,
 }
 
+/// One attempt to release a lease, or to withdraw a waiter.
+#[derive(Clone, Debug)]
+pub(crate) struct Release {
+    pub(crate) waiter: Arc<LockRequest>,
+    /// `None` for a waiter. If it gets the lock before this request arrives, that lease ends too.
+    pub(crate) token: Option<Token>,
+    /// True if the backend must record that the owner id has ended, and so reject a delayed acquire.
+    pub(crate) tombstone: bool,
+    /// The time for which the lock stays unavailable. It is zero on a backend without `min_hold`.
+    pub(crate) cooldown: Duration,
+}
+
+impl Release {
+    /// Creates a release without a cooldown.
+    pub(crate) fn new(waiter: &Arc<LockRequest>, token: Option<Token>, tombstone: bool) -> Self {
+        Release { waiter: waiter.clone(), token, tombstone, cooldown: Duration::ZERO }
+    }
+}
+
 /// The reply to a release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReleaseReply {

@@ -20,7 +20,6 @@ use std::hash::{DefaultHasher, Hash as _, Hasher};
 use std::io;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::join_all;
@@ -40,7 +39,8 @@ use crate::diagnostics::info::LockInfo;
 use crate::error::{Error, ErrorKind, Result};
 use crate::name::Name;
 use crate::protocol::messages::{
-    AcquireMode, AcquireReply, LockRequest, ReleaseReply, RenewReply, Renewal,
+    AcquireMode, AcquireReply, FollowerGrants, LockRequest, Release, ReleaseReply, RenewReply,
+    Renewal,
 };
 use crate::protocol::owner::ClientId;
 use crate::protocol::table::{LockRecord, LockRecordContext, Owner};
@@ -82,18 +82,6 @@ impl FileBackend {
             client::remove_dead_inboxes(files)
         })?;
         Ok(FileBackend { inner: Arc::new(inner) })
-    }
-
-    /// Releases a lease or withdraws a waiter. No tombstone is needed, because a cancelled file
-    /// operation never runs later.
-    fn release_or_withdraw(
-        &self,
-        waiter: &Arc<LockRequest>,
-        token: Option<Token>,
-        cooldown: Duration,
-    ) -> ReplyFuture<ReleaseReply> {
-        let owner = waiter.owner;
-        self.update(&waiter.name, move |record, env| record.release(owner, token, cooldown, env))
     }
 
     /// Locks the file of a name, and runs one operation on its record.
@@ -142,7 +130,12 @@ fn directory_from_url(url: &BackendUrl) -> Result<String> {
 }
 
 impl Backend for FileBackend {
-    fn acquire(&self, waiter: &Arc<LockRequest>, mode: AcquireMode) -> ReplyFuture<AcquireReply> {
+    fn acquire(
+        &self,
+        waiter: &Arc<LockRequest>,
+        mode: AcquireMode,
+        _: &[Arc<LockRequest>],
+    ) -> ReplyFuture<(AcquireReply, FollowerGrants)> {
         let owner = Owner::new(waiter, self.inner.inbox.id());
         let reply =
             self.update(&waiter.name, move |record, env| record.acquire(owner.clone(), mode, env));
@@ -152,27 +145,16 @@ impl Backend for FileBackend {
             if mode != AcquireMode::Poll {
                 let _ = inner.directory.with_files(|files| inner.sweeper.step(files, inner.clock));
             }
-            reply.await
+            Ok((reply.await?, Vec::new()))
         })
     }
 
     fn release(
         &self,
-        waiter: &Arc<LockRequest>,
-        token: Option<Token>,
-        _tombstone: bool,
+        Release { waiter, token, cooldown, .. }: Release,
     ) -> ReplyFuture<ReleaseReply> {
-        self.release_or_withdraw(waiter, token, Duration::ZERO)
-    }
-
-    fn release_with_cooldown(
-        &self,
-        waiter: &Arc<LockRequest>,
-        token: Token,
-        _tombstone: bool,
-        cooldown: Duration,
-    ) -> ReplyFuture<ReleaseReply> {
-        self.release_or_withdraw(waiter, Some(token), cooldown)
+        let owner = waiter.owner;
+        self.update(&waiter.name, move |record, env| record.release(owner, token, cooldown, env))
     }
 
     fn renew(&self, leases: Vec<Renewal>) -> ReplyFuture<Vec<Result<RenewReply>>> {
@@ -224,12 +206,11 @@ impl Backend for FileBackend {
         })
     }
 
-    fn force_release(&self, name: &Name) -> ReplyFuture<bool> {
-        self.update(name, |record, env| record.force_release(env))
-    }
-
-    fn force_release_lease(&self, name: &Name, token: Token) -> ReplyFuture<bool> {
-        self.update(name, move |record, env| record.force_release_lease(token, env))
+    fn force_release(&self, name: &Name, token: Option<Token>) -> ReplyFuture<bool> {
+        self.update(name, move |record, env| match token {
+            Some(token) => record.force_release_lease(token, env),
+            None => record.force_release(env),
+        })
     }
 
     fn guarantees(&self) -> ReplyFuture<Vec<Guarantee>> {

@@ -9,12 +9,12 @@ use futures_util::future::join_all;
 use mongodb::bson::rawdoc;
 use tokio::sync::oneshot;
 
-use super::backlog::{Entry, Release};
+use super::backlog::Entry;
 use super::error::RequestError;
 use super::throttle::Permit;
 use super::{MongoDbInner, document, pipeline};
 use crate::error::Result;
-use crate::protocol::messages::ReleaseReply;
+use crate::protocol::messages::{Release, ReleaseReply};
 
 impl MongoDbInner {
     /// Sends the release with the next permit of its name.

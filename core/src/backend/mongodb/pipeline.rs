@@ -15,10 +15,9 @@ use std::time::Duration;
 
 use mongodb::bson::{Bson, DateTime, Document, RawArrayBuf, RawDocumentBuf, bson, doc, rawdoc};
 
-use super::backlog::Release;
 use super::cooldown;
 use super::document::{self, SCHEMA_VERSION};
-use crate::protocol::messages::{AcquireMode, LockRequest};
+use crate::protocol::messages::{AcquireMode, LockRequest, Release};
 use crate::protocol::owner::{ClientId, OwnerId};
 use crate::runtime::fork::ForkSafeLazy;
 use crate::token::Token;

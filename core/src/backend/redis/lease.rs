@@ -17,8 +17,8 @@ use crate::diagnostics::ADVICE;
 use crate::diagnostics::describe::HumanDuration;
 use crate::error::{Error, Result};
 use crate::protocol::messages::{
-    AcquireMode, AcquireReply, FollowerGrants, LockRequest, Predecessor, ReleaseReply, RenewReply,
-    Renewal,
+    AcquireMode, AcquireReply, FollowerGrants, LockRequest, Predecessor, Release, ReleaseReply,
+    RenewReply, Renewal,
 };
 use crate::protocol::replicas::{DOUBT, Risk};
 use crate::protocol::runs::Run;
@@ -180,13 +180,9 @@ impl RedisInner {
         Ok((verdict, reply))
     }
 
-    pub(super) async fn release(
-        self: &Arc<Self>,
-        waiter: &Arc<LockRequest>,
-        token: Option<Token>,
-        tombstone: bool,
-        cooldown: Option<Duration>,
-    ) -> Result<ReleaseReply> {
+    pub(super) async fn release(self: &Arc<Self>, release: Release) -> Result<ReleaseReply> {
+        let Release { ref waiter, token, tombstone, cooldown } = release;
+        let cooldown = Some(cooldown).filter(|it| !it.is_zero());
         let cooling = token
             .zip(cooldown.filter(|_| !self.runs.grace.is_zero()))
             .map(|(token, ttl)| Renewal { ttl, ..Renewal::new(waiter.clone(), token) });

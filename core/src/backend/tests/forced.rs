@@ -14,7 +14,7 @@ impl Run<'_> {
             unclaimed.retain(|token| shared().all(|h| h.token != *token));
         }
         let expected = record.force_release(&mut self.context);
-        compare(&[expected], self.clients[0].1.force_release(name).await)
+        compare(&[expected], self.clients[0].1.force_release(name, None).await)
     }
 
     /// Passes the token of a current lease, or of any lease that the lock has had.
@@ -35,6 +35,6 @@ impl Run<'_> {
             // Redis leaves a tombstone, which would reject a repeated first request.
             self.waiters.entry(owner).and_modify(|waiter| waiter.mode = Poll);
         }
-        compare(&[expected], self.clients[0].1.force_release_lease(name, real).await)
+        compare(&[expected], self.clients[0].1.force_release(name, Some(real)).await)
     }
 }

@@ -24,7 +24,7 @@ fn token(reply: crate::Result<AcquireReply>) -> Token {
 }
 
 async fn acquire(backend: &dyn Backend, request: &Arc<LockRequest>) -> Predecessor {
-    let token = token(backend.acquire(request, Try).await);
+    let token = token(backend.acquire_one(request, Try).await);
     Predecessor { owner: request.owner, token, needs_tombstone: true }
 }
 
@@ -36,7 +36,9 @@ async fn a_repeated_transfer_has_no_further_effect(backend: &dyn Backend) {
     backend.renew(vec![renewal]).await.unwrap();
     assert_eq!(token(backend.transfer(lease, &new).await), first);
     assert!(backend.inspect(&new.name).await.unwrap().holders[0].ttl_left > Some(LONG_TTL));
-    let reply = backend.release_with_cooldown(&new, first, false, LONG_TTL).await;
+    let reply = backend
+        .release(Release { cooldown: LONG_TTL, ..Release::new(&new, Some(first), false) })
+        .await;
     assert_eq!(reply.unwrap(), Released);
     assert_eq!(backend.transfer(lease, &new).await.unwrap(), Busy);
 }
@@ -44,19 +46,19 @@ async fn a_repeated_transfer_has_no_further_effect(backend: &dyn Backend) {
 async fn late_requests_take_no_lock(backend: &dyn Backend) {
     let [old, withdrawn, new] = ["late"; 3].map(request);
     let lease = acquire(backend, &old).await;
-    backend.release(&withdrawn, None, true).await.unwrap();
+    backend.release(Release::new(&withdrawn, None, true)).await.unwrap();
     assert_eq!(backend.transfer(lease, &withdrawn).await.unwrap(), Busy);
     let token = token(backend.transfer(lease, &new).await);
     assert_eq!(backend.transfer(lease, &old).await.unwrap(), Busy);
-    assert_eq!(backend.release(&new, Some(token), false).await.unwrap(), Released);
-    backend.acquire(&old, Enqueue).await.unwrap();
+    assert_eq!(backend.release(Release::new(&new, Some(token), false)).await.unwrap(), Released);
+    backend.acquire_one(&old, Enqueue).await.unwrap();
     assert!(!backend.inspect(&old.name).await.unwrap().is_in_use());
 }
 
 async fn a_second_lease_of_the_old_owner_is_not_transferred(backend: &dyn Backend) {
     let (old, new) = (request("second"), request("second"));
     let lease = acquire(backend, &old).await;
-    backend.force_release(&old.name).await.unwrap();
+    backend.force_release(&old.name, None).await.unwrap();
     acquire(backend, &old).await;
     assert_eq!(backend.transfer(lease, &new).await.unwrap(), Busy);
 }

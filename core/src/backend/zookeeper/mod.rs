@@ -23,7 +23,7 @@ use self::inspect::RecentQueues;
 use self::node::{LockNode, NodeState, PathLayout};
 use self::pool::{SessionPool, SessionRef};
 use self::session::SessionConfig;
-use crate::backend::{Backend, EventSink, ReplyFuture};
+use crate::backend::{Backend, EventSink, FollowerPlan, ReplyFuture};
 use crate::config::settings::Settings;
 use crate::config::url::BackendUrl;
 use crate::diagnostics::guarantees::Guarantee;
@@ -33,8 +33,8 @@ use crate::mutex::Mutex;
 use crate::name::Name;
 use crate::options::LockOptions;
 use crate::protocol::messages::{
-    AcquireMode, AcquireReply, FollowerGrants, LockRequest, Queued, ReleaseReply, RenewReply,
-    Renewal,
+    AcquireMode, AcquireReply, FollowerGrants, LockRequest, Queued, Release, ReleaseReply,
+    RenewReply, Renewal,
 };
 use crate::protocol::owner::OwnerId;
 use crate::protocol::timing::Validity;
@@ -152,38 +152,31 @@ impl Drop for ZooKeeper {
 }
 
 impl Backend for ZooKeeper {
-    fn acquire(&self, waiter: &Arc<LockRequest>, mode: AcquireMode) -> ReplyFuture<AcquireReply> {
-        let inner = self.inner.clone();
-        match inner.find_or_create_node(waiter, mode) {
-            Ok(Some(node)) => Box::pin(async move { inner.wait_for_acquire_reply(&node).await }),
-            Ok(None) => Box::pin(std::future::ready(Ok(AcquireReply::Gone))),
-            Err(error) => Box::pin(std::future::ready(Err(error))),
-        }
-    }
-
-    fn max_followers(&self, waiter: &LockRequest, next: &[Name]) -> usize {
-        self.inner.max_followers(waiter, next)
-    }
-
-    fn acquire_with_followers(
+    fn acquire(
         &self,
         waiter: &Arc<LockRequest>,
         mode: AcquireMode,
         followers: &[Arc<LockRequest>],
     ) -> ReplyFuture<(AcquireReply, FollowerGrants)> {
         let inner = self.inner.clone();
-        let nodes = inner.start_creating_together(waiter, mode, followers);
-        Box::pin(async move { inner.wait_for_grants(&nodes?).await })
+        if !followers.is_empty() {
+            let nodes = inner.start_creating_together(waiter, mode, followers);
+            return Box::pin(async move { inner.wait_for_grants(&nodes?).await });
+        }
+        let node = inner.find_or_create_node(waiter, mode);
+        Box::pin(async move {
+            let Some(node) = node? else { return Ok((AcquireReply::Gone, Vec::new())) };
+            Ok((inner.wait_for_acquire_reply(&node).await?, Vec::new()))
+        })
     }
 
-    fn release(
-        &self,
-        waiter: &Arc<LockRequest>,
-        _: Option<Token>,
-        _: bool,
-    ) -> ReplyFuture<ReleaseReply> {
+    fn plan_followers(&self, waiter: &LockRequest, next: &[Name]) -> FollowerPlan {
+        FollowerPlan::Together(self.inner.max_followers(waiter, next))
+    }
+
+    fn release(&self, release: Release) -> ReplyFuture<ReleaseReply> {
         let inner = self.inner.clone();
-        let owner = waiter.owner;
+        let owner = release.waiter.owner;
         let node = inner.nodes.lock().get(&owner).cloned();
         let Some(node) = node else {
             return Box::pin(std::future::ready(Ok(ReleaseReply::Unknown)));
@@ -225,15 +218,14 @@ impl Backend for ZooKeeper {
         Box::pin(async move { inner.list().await })
     }
 
-    fn force_release(&self, name: &Name) -> ReplyFuture<bool> {
-        let inner = self.inner.clone();
-        let name = name.clone();
-        Box::pin(async move { inner.force_release(&name).await })
-    }
-
-    fn force_release_lease(&self, name: &Name, token: Token) -> ReplyFuture<bool> {
+    fn force_release(&self, name: &Name, token: Option<Token>) -> ReplyFuture<bool> {
         let (inner, name) = (self.inner.clone(), name.clone());
-        Box::pin(async move { inner.force_release_lease(&name, token).await })
+        Box::pin(async move {
+            match token {
+                Some(token) => inner.force_release_lease(&name, token).await,
+                None => inner.force_release(&name).await,
+            }
+        })
     }
 
     fn guarantees(&self) -> ReplyFuture<Vec<Guarantee>> {

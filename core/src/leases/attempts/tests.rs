@@ -5,7 +5,7 @@ use tokio::sync::oneshot::{self, Sender};
 use super::*;
 use crate::backend::ReplyFuture;
 use crate::backend::testing::ms;
-use crate::config::settings::BackendKind::{MongoDb, Quorum, Redis};
+use crate::config::settings::BackendKind::{self, MongoDb, Quorum, Redis};
 use crate::error::ErrorKind::{self, InvalidArgument, Unavailable};
 use crate::options::ClientOptions;
 

@@ -16,7 +16,7 @@ use crate::name::Name;
 use crate::options::{ClientOptions, LockOptions};
 use crate::protocol::lease::LeaseMachine;
 use crate::protocol::messages::ReleaseReply::{Lost, Released};
-use crate::protocol::messages::{AcquireMode, AcquireReply, LockRequest};
+use crate::protocol::messages::{AcquireMode, AcquireReply, FollowerGrants, LockRequest, Release};
 use crate::protocol::owner::OwnerId;
 use crate::protocol::timing::Validity;
 use crate::protocol::waiter::Grant;
@@ -55,16 +55,16 @@ impl Backend for ManualBackend {
         Box::pin(self.renewals.add().map(|reply| Ok(vec![reply])))
     }
 
-    fn release(
-        &self,
-        _: &Arc<LockRequest>,
-        _: Option<Token>,
-        _: bool,
-    ) -> ReplyFuture<ReleaseReply> {
+    fn release(&self, _: Release) -> ReplyFuture<ReleaseReply> {
         self.releases.add()
     }
 
-    fn acquire(&self, _: &Arc<LockRequest>, _: AcquireMode) -> ReplyFuture<AcquireReply> {
+    fn acquire(
+        &self,
+        _: &Arc<LockRequest>,
+        _: AcquireMode,
+        _: &[Arc<LockRequest>],
+    ) -> ReplyFuture<(AcquireReply, FollowerGrants)> {
         unreachable!()
     }
 
@@ -80,11 +80,7 @@ impl Backend for ManualBackend {
         unreachable!()
     }
 
-    fn force_release(&self, _: &Name) -> ReplyFuture<bool> {
-        unreachable!()
-    }
-
-    fn force_release_lease(&self, _: &Name, _: Token) -> ReplyFuture<bool> {
+    fn force_release(&self, _: &Name, _: Option<Token>) -> ReplyFuture<bool> {
         unreachable!()
     }
 

@@ -38,20 +38,20 @@ async fn g6_inspect_shows_holder_and_queue_in_order() {
 async fn g6_a_forced_release_counts_as_lost_and_hands_over() {
     let fixture = Fixture::new().await;
     let name = Name::new("n").unwrap();
-    assert!(!fixture.mongo.force_release(&name).await.unwrap());
+    assert!(!fixture.mongo.force_release(&name, None).await.unwrap());
     let (holder, token) = fixture.hold(TTL).await;
     let waiting = waiter("n", TTL);
     fixture.enqueue(&waiting).await;
-    assert!(fixture.mongo.force_release(&name).await.unwrap());
+    assert!(fixture.mongo.force_release(&name, None).await.unwrap());
     assert_eq!(fixture.holder().await, Some(waiting.owner.to_string()));
     let renewal = crate::protocol::messages::Renewal::new(holder.clone(), token);
     let renewed = fixture.mongo.renew(vec![renewal]).await.unwrap().pop().unwrap().unwrap();
     assert_eq!(renewed, crate::protocol::messages::RenewReply::Lost);
     assert_eq!(fixture.release(&holder, token).await, ReleaseReply::Lost);
-    assert!(fixture.mongo.force_release(&name).await.unwrap());
+    assert!(fixture.mongo.force_release(&name, None).await.unwrap());
     assert_eq!(fixture.holder().await, None);
     assert_eq!(time(&fixture.document().await, "u"), 0);
-    assert!(!fixture.mongo.force_release(&name).await.unwrap());
+    assert!(!fixture.mongo.force_release(&name, None).await.unwrap());
 }
 
 /// The lock may change hands between the read and the update. The new holder must keep it.

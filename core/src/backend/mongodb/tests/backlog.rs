@@ -56,8 +56,9 @@ async fn g1_each_release_of_a_batch_keeps_its_own_cooldown() {
     let mut releases = Vec::new();
     for (holder, left) in [(&plain, Duration::ZERO), (&job, cooldown)] {
         let (token, mongo) = (expect_granted(fixture.enqueue(holder).await), &fixture.mongo);
-        releases
-            .push(retry_request(move || mongo.release_with_cooldown(holder, token, false, left)));
+        releases.push(retry_request(move || {
+            mongo.0.release(Release { cooldown: left, ..Release::new(holder, Some(token), false) })
+        }));
     }
     for reply in join_all(releases).await {
         assert_eq!(reply.unwrap(), ReleaseReply::Released);
@@ -86,7 +87,8 @@ async fn g8_a_failed_batch_reports_no_lease_as_released() {
         }
         server.fail_commands(i32::MAX, fault.clone());
         let backend = &fixture.mongo.0;
-        let attempts = leases.iter().map(|(token, it)| backend.release(it, Some(*token), false));
+        let attempts =
+            leases.iter().map(|(token, it)| backend.release(Release::new(it, Some(*token), false)));
         for reply in join_all(attempts).await {
             assert_eq!(reply.map_err(|error| error.is_transient()), Err(is_transient), "{fault}");
         }

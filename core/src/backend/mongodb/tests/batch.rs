@@ -27,7 +27,7 @@ fn commands(server: &MongoServer) -> i64 {
 impl Fixture {
     /// Sends one request for all these waiters.
     async fn try_batch(&self, all: &[Arc<LockRequest>]) -> Result<(AcquireReply, FollowerGrants)> {
-        self.mongo.acquire_with_followers(&all[0], AcquireMode::Try, &all[1..]).await
+        self.mongo.0.acquire(&all[0], AcquireMode::Try, &all[1..]).await
     }
 
     /// Acquires all names with as many followers as the backend accepts.
@@ -36,7 +36,7 @@ impl Fixture {
         let mut tokens = Vec::new();
         while let Some(waiter) = all.get(tokens.len()) {
             let first = tokens.len();
-            let count = self.mongo.max_followers(waiter, &names[first + 1..]);
+            let count = self.mongo.inner.max_followers(waiter, &names[first + 1..]);
             let (reply, grants) = self.try_batch(&all[first..=first + count]).await.unwrap();
             tokens.push(expect_granted(reply));
             tokens.extend(grants.iter().map(|(token, _)| *token));
@@ -131,13 +131,13 @@ async fn g5_a_busy_waiter_queues_and_then_has_no_followers() {
     );
     let (busy, followers) = (waiter("n", TTL), waiters(&["z"]));
     let next = [followers[0].name.clone()];
-    assert_eq!(fixture.mongo.max_followers(&busy, &next), 1);
-    let request = fixture.mongo.acquire_with_followers(&busy, AcquireMode::Enqueue, &followers);
+    assert_eq!(fixture.mongo.inner.max_followers(&busy, &next), 1);
+    let request = fixture.mongo.0.acquire(&busy, AcquireMode::Enqueue, &followers);
     let (reply, grants) = request.await.unwrap();
     expect_queued(reply);
     assert!(grants.is_empty());
     assert_eq!(fixture.find("z").await, None);
-    assert_eq!(fixture.mongo.max_followers(&busy, &next), 0);
+    assert_eq!(fixture.mongo.inner.max_followers(&busy, &next), 0);
 }
 
 #[tokio::test]

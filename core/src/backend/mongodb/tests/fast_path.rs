@@ -160,7 +160,7 @@ async fn g6_a_fast_release_leaves_another_holders_lease_alone() {
 async fn g8_a_fast_grant_after_a_lost_lease_counts_that_one_as_lost() {
     let fixture = uncontended_fixture().await;
     let (lost, token) = fixture.hold(TTL).await;
-    assert!(fixture.client().await.force_release(&lost.name).await.unwrap());
+    assert!(fixture.client().await.force_release(&lost.name, None).await.unwrap());
     fixture.use_fast_path();
     fixture.hold(TTL).await;
     assert_eq!(number(&fixture.document().await, "l"), token.get());

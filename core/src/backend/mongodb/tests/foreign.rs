@@ -39,7 +39,7 @@ async fn g1_a_foreign_document_is_a_conflict_for_every_request_and_stays_unchang
             let error = fixture.mongo.release(&waiter, token, tombstone).await.unwrap_err();
             assert_eq!(error.kind().code(), "CONFLICT", "{foreign}: {error}");
         }
-        let error = fixture.mongo.force_release(&waiter.name).await.unwrap_err();
+        let error = fixture.mongo.force_release(&waiter.name, None).await.unwrap_err();
         assert_eq!(error.kind().code(), "CONFLICT", "{foreign}: {error}");
         let renewal = crate::protocol::messages::Renewal::new(waiter.clone(), token);
         // A batch has another statement than a single lease.
@@ -70,7 +70,7 @@ async fn g1_a_newer_schema_version_is_not_touched() {
     }
     let error = fixture.mongo.inspect(&waiter.name).await.unwrap_err();
     assert_eq!(error.kind().code(), "UNSUPPORTED");
-    let error = fixture.mongo.force_release(&waiter.name).await.unwrap_err();
+    let error = fixture.mongo.force_release(&waiter.name, None).await.unwrap_err();
     assert_eq!(error.kind().code(), "UNSUPPORTED");
     assert_eq!(fixture.document().await, newer);
 }

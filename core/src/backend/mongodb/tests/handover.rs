@@ -187,7 +187,7 @@ async fn g5_a_revoked_handover_evicts_no_waiter() {
     fixture.release(&holder, token).await;
     // The claim window stays open, however slow the test is.
     fixture.set_time(&format!("h.o{}.u", first.owner), 60_000).await;
-    assert!(other.force_release(&first.name).await.unwrap());
+    assert!(other.force_release(&first.name, None).await.unwrap());
     assert_eq!(fixture.holder().await, Some(second.owner.to_string()));
 }
 

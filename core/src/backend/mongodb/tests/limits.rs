@@ -162,7 +162,7 @@ async fn g6_a_forced_release_ends_all_leases_that_exist() {
     let fixture = Fixture::new().await;
     let holders = [fixture.hold_limited(2).await, fixture.hold_limited(2).await];
     let waiting = [fixture.queue_limited(1).await, fixture.queue_limited(2).await];
-    assert!(fixture.mongo.force_release(&Name::new("n").unwrap()).await.unwrap());
+    assert!(fixture.mongo.force_release(&Name::new("n").unwrap(), None).await.unwrap());
     assert_eq!(fixture.holders().await, owners(&[&waiting[0]]));
     // The document remembers only the newest lost lease.
     for ((holder, token), reply) in holders.iter().zip([ReleaseReply::Unknown, ReleaseReply::Lost])
@@ -189,9 +189,14 @@ async fn g4_a_forced_release_of_one_permit_wakes_the_waiter_behind_a_cooldown() 
     let fixture = Fixture::new().await;
     let (released, token) = fixture.hold_limited(2).await;
     let (stuck, stuck_token) = fixture.hold_limited(2).await;
-    fixture.mongo.release_with_cooldown(&released, token, false, TTL).await.unwrap();
+    fixture
+        .mongo
+        .0
+        .release(Release { cooldown: TTL, ..Release::new(&released, Some(token), false) })
+        .await
+        .unwrap();
     let waiters = [fixture.queue_limited(2).await, fixture.queue_limited(2).await];
-    assert!(fixture.mongo.force_release_lease(&stuck.name, stuck_token).await.unwrap());
+    assert!(fixture.mongo.force_release(&stuck.name, Some(stuck_token)).await.unwrap());
     let document = fixture.document().await;
     let woken = document.get_str("w").unwrap();
     assert!(waiters.iter().all(|waiter| woken.contains(&waiter.owner.to_string())), "{woken}");
@@ -205,8 +210,12 @@ async fn g1_a_released_lease_counts_until_its_cooldown_ends() {
     for limit in [1, 2] {
         let fixture = Fixture::new().await;
         let (released, token) = fixture.hold_limited(limit).await;
-        let reply =
-            fixture.mongo.release_with_cooldown(&released, token, false, ms(9_000)).await.unwrap();
+        let reply = fixture
+            .mongo
+            .0
+            .release(Release { cooldown: ms(9_000), ..Release::new(&released, Some(token), false) })
+            .await
+            .unwrap();
         assert_eq!(reply, ReleaseReply::Released);
         let info = fixture.inspect().await;
         assert_eq!((info.state, info.token), (LockState::Cooldown, Some(token)));
@@ -256,7 +265,10 @@ async fn g8_a_dead_holder_fails_no_release_of_a_healthy_one() {
         // The second round repeats each release, as after a lost reply.
         for (holder, token) in healthy.iter().chain(&healthy) {
             let reply = retry_request(|| {
-                fixture.mongo.release_with_cooldown(holder, *token, false, cooldown)
+                fixture
+                    .mongo
+                    .0
+                    .release(Release { cooldown, ..Release::new(holder, Some(*token), false) })
             })
             .await;
             assert_eq!(reply.unwrap(), ReleaseReply::Released);
@@ -289,7 +301,10 @@ async fn g8_releases_of_one_name_share_an_update_and_keep_their_own_outcomes() {
         let before = count_writes(&fixture).await;
         let replies = leases.iter().enumerate().map(|(n, (holder, token))| {
             let cooldown = if n == cooling { 20 * TTL } else { Duration::ZERO };
-            fixture.mongo.release_with_cooldown(holder, *token, n == with_tombstone, cooldown)
+            fixture.mongo.0.release(Release {
+                cooldown,
+                ..Release::new(holder, Some(*token), n == with_tombstone)
+            })
         });
         assert_eq!(Vec::from_iter(join_all(replies).await.into_iter().flatten()), expected);
         assert_eq!(count_writes(&fixture).await - before, 5);

@@ -15,7 +15,7 @@ use mongodb::bson::{Bson, DateTime, Document, doc};
 
 use super::MongoDb;
 use crate::backend::testing::{self, HANG_TIMEOUT, expect_queued, expect_soon, ms, wait_until};
-use crate::backend::{Backend, ReplyFuture};
+use crate::backend::{AcquireOne, Backend, ReplyFuture};
 use crate::config::settings::{BackendKind, Settings};
 use crate::config::url::BackendUrl;
 use crate::error::Result;
@@ -23,7 +23,7 @@ use crate::leases::registry::Registry;
 use crate::name::Name;
 use crate::options::ClientOptions;
 use crate::protocol::messages::{
-    AcquireMode, AcquireReply, LockRequest, ReleaseReply, RenewReply, Renewal,
+    AcquireMode, AcquireReply, LockRequest, Release, ReleaseReply, RenewReply, Renewal,
 };
 use crate::protocol::owner::OwnerId;
 use crate::token::Token;
@@ -202,7 +202,7 @@ impl Deref for RetryingBackend {
 
 impl RetryingBackend {
     async fn acquire(&self, waiter: &Arc<LockRequest>, mode: AcquireMode) -> Result<AcquireReply> {
-        retry_request(|| self.0.acquire(waiter, mode)).await
+        retry_request(|| self.0.acquire_one(waiter, mode)).await
     }
 
     async fn release(
@@ -211,7 +211,7 @@ impl RetryingBackend {
         token: Option<Token>,
         tombstone: bool,
     ) -> Result<ReleaseReply> {
-        retry_request(|| self.0.release(waiter, token, tombstone)).await
+        retry_request(|| self.0.release(Release::new(waiter, token, tombstone))).await
     }
 
     async fn renew(&self, leases: Vec<Renewal>) -> Result<Vec<Result<RenewReply>>> {

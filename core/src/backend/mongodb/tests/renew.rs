@@ -129,7 +129,7 @@ async fn g2_a_batch_with_broken_leases_needs_one_round_of_writes() {
     let leases = acquire_many(&fixture, 20).await;
     let lost = [3, 11];
     for n in lost {
-        assert!(fixture.mongo.force_release(&leases[n].waiter.name).await.unwrap());
+        assert!(fixture.mongo.force_release(&leases[n].waiter.name, None).await.unwrap());
     }
     let before = count_writes(&fixture).await;
     let replies = renew(&fixture, leases.clone()).await;

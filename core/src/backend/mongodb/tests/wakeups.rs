@@ -386,9 +386,13 @@ async fn g4_a_cooldown_wakes_the_first_waiter() {
     fixture.set_time(&queue_field(&dead, "s"), -60_000).await;
     wait_for_stream(&fixture).await;
     for (reader, token) in readers.iter().zip(tokens) {
-        retry_request(|| other.release_with_cooldown(reader, token, false, LONG_TTL))
-            .await
-            .unwrap();
+        retry_request(|| {
+            other
+                .0
+                .release(Release { cooldown: LONG_TTL, ..Release::new(reader, Some(token), false) })
+        })
+        .await
+        .unwrap();
         assert_eq!(field().await, expected(&first, reader));
         assert_eq!(next_notice(&inbox).await, Notification::Changed);
     }
@@ -413,7 +417,7 @@ async fn a_failed_read_wakes_each_waiter_once_slow() {
     let mut inboxes = Vec::new();
     for waiting in [0; 2].map(|_| waiter("n", TTL)) {
         inboxes.push(fixture.registry.add_waiter(waiting.owner));
-        retry_request(|| other.acquire(&waiting, AcquireMode::Enqueue)).await.unwrap();
+        retry_request(|| other.acquire_one(&waiting, AcquireMode::Enqueue)).await.unwrap();
     }
     proxy.cut();
     for inbox in &inboxes {

@@ -38,7 +38,7 @@ async fn g3_a_client_that_saw_a_token_gets_a_higher_one_from_a_new_primary_that_
         }
         let (waiter, next) = fixture.hold(TTL).await;
         assert!(next > seen, "{next:?} after {seen:?}");
-        fixture.redis.release(&waiter, Some(next), false).await.unwrap();
+        fixture.redis.release(Release::new(&waiter, Some(next), false)).await.unwrap();
         assert!(fixture.hold(TTL).await.1 > next);
     }
 }
@@ -55,7 +55,7 @@ async fn g3_the_token_record_of_a_lock_in_use_does_not_expire() {
         let () = fixture.command(&["SET", &record, &text, "PX", "500000"]);
         let (waiter, _) = fixture.hold(ttl).await;
         assert_just_below(fixture.pttl(&record), ms(600_000) + ttl);
-        fixture.redis.release(&waiter, None, false).await.unwrap();
+        fixture.redis.release(Release::new(&waiter, None, false)).await.unwrap();
     }
 }
 
@@ -90,7 +90,7 @@ async fn g8_a_repeated_enqueue_is_granted_the_same_lease_for_a_full_ttl() {
     let () = fixture.command(&["PEXPIRE", &lock, "20000"]);
     for mode in [AcquireMode::Enqueue, AcquireMode::Try, AcquireMode::Poll] {
         assert_eq!(
-            fixture.redis.acquire(&waiter, mode).await.unwrap(),
+            fixture.redis.acquire_one(&waiter, mode).await.unwrap(),
             AcquireReply::Granted(token, Validity::FullTtl)
         );
         assert_just_below(fixture.pttl(&lock), TTL);
@@ -168,7 +168,7 @@ async fn g7_a_poll_never_enqueues() {
 async fn g7_an_enqueue_after_its_withdrawal_finds_the_tombstone() {
     let mut fixture = Fixture::new().await;
     let late = waiter("n", TTL);
-    fixture.redis.release(&late, None, true).await.unwrap();
+    fixture.redis.release(Release::new(&late, None, true)).await.unwrap();
     for held in [false, true] {
         if held {
             fixture.hold(TTL).await;
@@ -187,7 +187,7 @@ async fn g7_an_enqueue_after_its_withdrawal_finds_the_tombstone() {
 async fn g7_an_enqueue_after_its_withdrawal_does_not_take_a_free_lock() {
     let mut fixture = Fixture::new().await;
     let [late, waiting] = [waiter("n", TTL), waiter("n", TTL)];
-    fixture.redis.release(&late, None, true).await.unwrap();
+    fixture.redis.release(Release::new(&late, None, true)).await.unwrap();
     fixture.hold(TTL).await;
     fixture.enqueue(&waiting).await;
     fixture.expire_lock();
@@ -234,7 +234,7 @@ async fn g1_a_newer_layout_is_unsupported_and_left_untouched() {
     let lock = keys("n").lock;
     fixture.set(&lock, "fl2:whatever");
     for mode in [AcquireMode::Enqueue, AcquireMode::Try, AcquireMode::Poll] {
-        let error = fixture.redis.acquire(&waiter("n", TTL), mode).await.unwrap_err();
+        let error = fixture.redis.acquire_one(&waiter("n", TTL), mode).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Unsupported);
     }
     assert_eq!(fixture.all_keys(), [lock]);
@@ -248,15 +248,16 @@ async fn g1_a_key_of_another_type_is_a_conflict_before_anything_is_written() {
     let () = fixture.command(&["HSET", &lock, "a", "b"]);
     let waiter = waiter("n", TTL);
     for mode in [AcquireMode::Enqueue, AcquireMode::Try, AcquireMode::Poll] {
-        let error = fixture.redis.acquire(&waiter, mode).await.unwrap_err();
+        let error = fixture.redis.acquire_one(&waiter, mode).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Conflict);
         assert!(!error.is_transient());
     }
-    let error = fixture.redis.release(&waiter, Token::new(1), true).await.unwrap_err();
+    let error =
+        fixture.redis.release(Release::new(&waiter, Token::new(1), true)).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Conflict);
     assert_eq!(fixture.redis.inspect(&waiter.name).await.unwrap_err().kind(), ErrorKind::Conflict);
     assert_eq!(
-        fixture.redis.force_release(&waiter.name).await.unwrap_err().kind(),
+        fixture.redis.force_release(&waiter.name, None).await.unwrap_err().kind(),
         ErrorKind::Conflict
     );
     assert_eq!(fixture.all_keys(), [lock]);
@@ -272,7 +273,9 @@ async fn g3_tokens_grow_over_releases_expiry_and_loss_of_data() {
         assert!(token.get() > last, "round {round}");
         last = token.get();
         match round % 3 {
-            0 => drop(fixture.redis.release(&waiter, Some(token), false).await.unwrap()),
+            0 => drop(
+                fixture.redis.release(Release::new(&waiter, Some(token), false)).await.unwrap(),
+            ),
             1 => fixture.expire_lock(),
             _ => fixture.command(&["FLUSHALL"]),
         }
@@ -289,7 +292,7 @@ async fn g3_tokens_grow_although_the_servers_clock_is_set_back() {
     assert_eq!(token.get(), ahead + 16);
     let waiting = waiter("n", TTL);
     expect_queued(fixture.enqueue(&waiting).await);
-    fixture.redis.release(&holder, Some(token), false).await.unwrap();
+    fixture.redis.release(Release::new(&holder, Some(token), false)).await.unwrap();
     assert_eq!(expect_granted(fixture.poll(&waiting).await).get(), ahead + 32);
 }
 
@@ -341,7 +344,7 @@ async fn g3_the_token_record_lasts_until_the_clock_has_passed_its_token() {
             let () = fixture.command(&["DEL", &record]);
             fixture.redis.renew(renewal).await.unwrap();
             check(&mut fixture, "restored record");
-            fixture.redis.release(&holder, Some(token), false).await.unwrap();
+            fixture.redis.release(Release::new(&holder, Some(token), false)).await.unwrap();
             check(&mut fixture, "release");
         }
     }
@@ -358,7 +361,7 @@ async fn g3_large_tokens_are_not_rounded() {
     assert_eq!(token.get(), last + 16);
     assert_eq!(fixture.record(), Some((last + 16, "H".to_owned(), 1)));
     assert_eq!(
-        fixture.redis.release(&waiter, Some(token), false).await.unwrap(),
+        fixture.redis.release(Release::new(&waiter, Some(token), false)).await.unwrap(),
         crate::protocol::messages::ReleaseReply::Released
     );
     assert_eq!(fixture.record(), Some((last + 16, "R".to_owned(), 1)));
@@ -391,7 +394,7 @@ async fn g10_names_are_data_and_never_part_of_a_script_or_pattern() {
             fixture.get(&format!("{PREFIX}{name}")),
             Some(owner_value(&waiter, &fixture.redis))
         );
-        fixture.redis.release(&waiter, Some(token), false).await.unwrap();
+        fixture.redis.release(Release::new(&waiter, Some(token), false)).await.unwrap();
         assert_eq!(fixture.get(&format!("{PREFIX}{name}")), None);
     }
 }

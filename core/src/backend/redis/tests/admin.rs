@@ -11,7 +11,7 @@ impl Fixture {
     }
 
     async fn force_release(&self, name: &str) -> Result<bool> {
-        self.redis.force_release(&Name::new(name).unwrap()).await
+        self.redis.force_release(&Name::new(name).unwrap(), None).await
     }
 
     async fn names(&self) -> Vec<String> {
@@ -55,7 +55,7 @@ async fn inspect_shows_free_and_foreign_locks() {
     assert_eq!(info.state, LockState::Free);
     assert!(info.owner.is_none() && info.token.is_none() && info.ttl_left.is_none());
     let (waiter, token) = fixture.hold(TTL).await;
-    fixture.redis.release(&waiter, Some(token), false).await.unwrap();
+    fixture.redis.release(Release::new(&waiter, Some(token), false)).await.unwrap();
     assert_eq!(fixture.inspect("n").await.unwrap().token, None, "the lock is free");
 
     let value = [b"\xff", "x".repeat(5000).as_bytes()].concat();
@@ -82,7 +82,7 @@ async fn list_shows_only_locks_with_holders_or_waiters() {
     }
     expected.extend(["*".to_owned(), "{a}b".to_owned(), "é\n".to_owned()]);
     let replies =
-        expected.iter().map(|n| fixture.redis.acquire(&waiter(n, TTL), AcquireMode::Enqueue));
+        expected.iter().map(|n| fixture.redis.acquire_one(&waiter(n, TTL), AcquireMode::Enqueue));
     for reply in futures_util::future::join_all(replies).await {
         expect_granted(reply.unwrap());
     }
@@ -100,7 +100,7 @@ async fn list_shows_only_locks_with_holders_or_waiters() {
     fixture.set([PREFIX.as_bytes(), b"\xff"].concat(), "x");
     fixture.set(PREFIX, "x");
     fixture.set(format!("{PREFIX}~fl9:x"), "x");
-    fixture.redis.release(&waiter("left", TTL), None, true).await.unwrap();
+    fixture.redis.release(Release::new(&waiter("left", TTL), None, true)).await.unwrap();
     expected.sort();
     let mut names = fixture.names().await;
     names.sort();
@@ -154,7 +154,7 @@ async fn force_release_ends_the_lease_notifies_its_client_and_hands_over() {
     let lease = Renewal::new(holder.clone(), token);
     let renewed = fixture.redis.renew(vec![lease]).await.unwrap().remove(0).unwrap();
     assert_eq!(renewed, RenewReply::Lost);
-    let reply = fixture.redis.release(&holder, Some(token), false).await.unwrap();
+    let reply = fixture.redis.release(Release::new(&holder, Some(token), false)).await.unwrap();
     assert_eq!(reply, ReleaseReply::Lost);
     assert_eq!(fixture.get(&keys("n").lock), Some(owner_value(&waiting, &fixture.redis)));
     assert_eq!(fixture.record().unwrap().2, token.get());
@@ -178,7 +178,7 @@ async fn g6_a_token_never_ends_a_foreign_lease_that_follows_its_own() {
     let mut fixture = Fixture::new().await;
     let (holder, token) = fixture.hold(TTL).await;
     fixture.set(keys("n").lock, "theirs");
-    assert!(!fixture.redis.force_release_lease(&holder.name, token).await.unwrap());
+    assert!(!fixture.redis.force_release(&holder.name, Some(token)).await.unwrap());
     assert_eq!(fixture.get(&keys("n").lock).as_deref(), Some("theirs"));
 }
 

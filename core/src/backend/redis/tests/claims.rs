@@ -10,7 +10,7 @@ use crate::protocol::waiter::Notification;
 async fn queue_new(redis: &Redis, limit: u32) -> Arc<LockRequest> {
     let request = Arc::into_inner(limited("n", TTL, limit)).unwrap();
     let request = Arc::new(LockRequest { missed_claim: false, ..request });
-    expect_queued(redis.acquire(&request, AcquireMode::Enqueue).await.unwrap());
+    expect_queued(redis.acquire_one(&request, AcquireMode::Enqueue).await.unwrap());
     request
 }
 
@@ -25,7 +25,7 @@ async fn g4_a_dead_client_costs_one_claim_window_with_any_number_of_waiters() {
             queue_new(&dead, limit).await;
         }
         let live = queue_new(&fixture.redis, 1).await;
-        fixture.redis.release(&holder, Some(token), false).await.unwrap();
+        fixture.redis.release(Release::new(&holder, Some(token), false)).await.unwrap();
         assert!(fixture.pttl(&keys("n").lock) <= 1_000);
         let () = fixture.command(&["DEL", &keys("n").lock]);
         expect_granted(fixture.poll(&live).await);
@@ -43,7 +43,7 @@ async fn g5_a_missed_claim_spares_the_calling_client_and_waiters_that_missed_one
         fixture.enqueue(&first).await;
         let second = queue_new(&fixture.redis, 1).await;
         fixture.enqueue(&slow).await;
-        fixture.redis.release(&holder, Some(token), false).await.unwrap();
+        fixture.redis.release(Release::new(&holder, Some(token), false)).await.unwrap();
         fixture.expire_lock();
         assert_eq!(fixture.poll(&first).await, AcquireReply::Gone);
         if is_own_call {
@@ -65,7 +65,7 @@ async fn g5_a_claimed_lease_that_expires_costs_its_client_no_queue_entry() {
         let first = limited("n", TTL, limit);
         fixture.enqueue(&first).await;
         let second = queue_new(&fixture.redis, 1).await;
-        fixture.redis.release(&holder, Some(token), false).await.unwrap();
+        fixture.redis.release(Release::new(&holder, Some(token), false)).await.unwrap();
         expect_granted(fixture.poll(&first).await);
         fixture.expire_lock();
         queue_new(&other, 1).await;
@@ -85,7 +85,8 @@ async fn g4_only_a_handover_after_a_quiet_second_wakes_each_client() {
         let last = queue_new(&fixture.redis, 1).await;
         let reply = expect_queued(fixture.poll(&last).await);
         assert_eq!(reply.remaining > Some(ms(1_000)), is_quiet);
-        let woken = fixture.woken_by(fixture.redis.release(&holder, None, false)).await;
+        let woken =
+            fixture.woken_by(fixture.redis.release(Release::new(&holder, None, false))).await;
         assert_eq!(woken, Vec::from_iter(is_quiet.then_some(last.owner)));
     }
 }
@@ -98,15 +99,16 @@ async fn g8_an_expired_reservation_is_lost_and_the_lease_before_it_stays_release
         let (holder, token) = fixture.hold(TTL).await;
         let next = limited("n", TTL, limit);
         fixture.enqueue(&next).await;
-        fixture.redis.release(&holder, Some(token), false).await.unwrap();
+        fixture.redis.release(Release::new(&holder, Some(token), false)).await.unwrap();
         // A client has this token if a failover has undone its claim.
         let reserved = Token::new(fixture.record().unwrap().0);
         fixture.expire_lock();
         expect_granted(fixture.enqueue(&limited("n", TTL, limit)).await);
-        let repeated = fixture.redis.release(&holder, Some(token), false).await.unwrap();
+        let repeated =
+            fixture.redis.release(Release::new(&holder, Some(token), false)).await.unwrap();
         assert_eq!(repeated, ReleaseReply::Superseded);
         assert_eq!(
-            fixture.redis.release(&next, reserved, false).await.unwrap(),
+            fixture.redis.release(Release::new(&next, reserved, false)).await.unwrap(),
             ReleaseReply::Lost
         );
     }
@@ -120,7 +122,7 @@ async fn g4_a_release_that_may_not_publish_wakes_the_waiter_of_its_own_client() 
     fixture.redis.inner.subscription.close();
     let () = fixture.command(&["ACL", "SETUSER", "default", "-publish"]);
     let inbox = fixture.registry.add_waiter(queue_new(&fixture.redis, 1).await.owner);
-    let reply = fixture.redis.release(&holder, Some(token), false).await.unwrap();
+    let reply = fixture.redis.release(Release::new(&holder, Some(token), false)).await.unwrap();
     assert_eq!(reply, ReleaseReply::Released);
     assert_eq!(inbox.next().now_or_never(), Some(Notification::Changed));
 }
@@ -134,7 +136,7 @@ async fn g5_readers_keep_their_reservations_while_their_client_keeps_claiming_sl
     for _ in 0..6 {
         readers.push(queue_new(&fixture.redis, NO_LIMIT).await);
     }
-    fixture.redis.release(&holder, Some(token), false).await.unwrap();
+    fixture.redis.release(Release::new(&holder, Some(token), false)).await.unwrap();
     for reader in readers {
         tokio::time::sleep(ms(300)).await;
         expect_granted(fixture.poll(&reader).await);

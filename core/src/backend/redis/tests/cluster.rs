@@ -52,7 +52,8 @@ async fn g1_every_script_runs_on_the_node_of_its_lock_key_whatever_the_name_slow
     let clients = clients(&nodes, PREFIX);
     let waiter = waiter("n", TTL);
     let node = usize::from(slot(keys("n").lock.as_bytes()) / SLOTS_PER_NODE);
-    let error = clients[(node + 1) % 3].acquire(&waiter, AcquireMode::Enqueue).await.unwrap_err();
+    let error =
+        clients[(node + 1) % 3].acquire_one(&waiter, AcquireMode::Enqueue).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unsupported, "{error}");
 
     for prefix in ["", "fencelock:", "app{7}:"] {
@@ -79,20 +80,20 @@ async fn skip_the_question_for_the_run(redis: &Redis) {
 /// Runs every script once, with keys of every kind.
 async fn run_every_script(redis: &Redis, name: &str) {
     let [holder, waiting, late] = [waiter(name, TTL), waiter(name, TTL), waiter(name, TTL)];
-    let token = expect_granted(redis.acquire(&holder, AcquireMode::Enqueue).await.unwrap());
+    let token = expect_granted(redis.acquire_one(&holder, AcquireMode::Enqueue).await.unwrap());
     // The client has asked again if the node lacked the script.
     skip_the_question_for_the_run(redis).await;
-    expect_queued(redis.acquire(&waiting, AcquireMode::Enqueue).await.unwrap());
-    expect_queued(redis.acquire(&waiting, AcquireMode::Poll).await.unwrap());
-    redis.release(&late, None, true).await.unwrap();
-    assert_eq!(redis.acquire(&late, AcquireMode::Enqueue).await.unwrap(), AcquireReply::Gone);
+    expect_queued(redis.acquire_one(&waiting, AcquireMode::Enqueue).await.unwrap());
+    expect_queued(redis.acquire_one(&waiting, AcquireMode::Poll).await.unwrap());
+    redis.release(Release::new(&late, None, true)).await.unwrap();
+    assert_eq!(redis.acquire_one(&late, AcquireMode::Enqueue).await.unwrap(), AcquireReply::Gone);
     let lease = Renewal::new(holder.clone(), token);
     let renewed = redis.renew(vec![lease]).await.unwrap().remove(0).unwrap();
     assert_eq!(renewed, RenewReply::Renewed(Validity::FullTtl), "{name:?}");
     let info = redis.inspect(&holder.name).await.unwrap();
     assert_eq!((info.state, info.queue.len()), (LockState::Held, 1), "{name:?}");
-    let reply = redis.release(&holder, Some(token), true).await.unwrap();
+    let reply = redis.release(Release::new(&holder, Some(token), true)).await.unwrap();
     assert_eq!(reply, ReleaseReply::Released, "{name:?}");
-    expect_granted(redis.acquire(&waiting, AcquireMode::Poll).await.unwrap());
-    assert!(redis.force_release(&holder.name).await.unwrap(), "{name:?}");
+    expect_granted(redis.acquire_one(&waiting, AcquireMode::Poll).await.unwrap());
+    assert!(redis.force_release(&holder.name, None).await.unwrap(), "{name:?}");
 }

@@ -9,7 +9,7 @@ use super::*;
 
 /// Makes one attempt with a timeout, as `try_acquire` does.
 async fn attempt(redis: &Redis, limit: Duration) -> Option<crate::Result<AcquireReply>> {
-    timeout(limit, redis.acquire(&waiter("n", TTL), AcquireMode::Try)).await.ok()
+    timeout(limit, redis.acquire_one(&waiter("n", TTL), AcquireMode::Try)).await.ok()
 }
 
 #[tokio::test]
@@ -29,7 +29,8 @@ async fn g4_a_connection_that_was_closed_while_idle_costs_no_request_slow() {
 async fn g4_requests_continue_after_a_restart_of_the_server() {
     let mut fixture = Fixture::new().await;
     fixture.server.kill();
-    let error = fixture.redis.acquire(&waiter("n", TTL), AcquireMode::Enqueue).await.unwrap_err();
+    let error =
+        fixture.redis.acquire_one(&waiter("n", TTL), AcquireMode::Enqueue).await.unwrap_err();
     assert!(error.is_transient());
     fixture.server.restart();
     wait_until("a grant", || async {
@@ -78,7 +79,7 @@ async fn g4_a_dead_connection_is_replaced_at_once_if_a_later_request_times_out_f
     assert!(attempt(&redis, HANG_TIMEOUT).await.is_some());
     proxy.pause_connections();
     let waiter = waiter("n", TTL);
-    let mut earlier = redis.acquire(&waiter, AcquireMode::Try);
+    let mut earlier = redis.acquire_one(&waiter, AcquireMode::Try);
     assert!(timeout(ms(300), earlier.as_mut()).await.is_err());
     // The silence since this request is too short to prove that the connection is dead.
     attempt(&redis, ms(20)).await;
@@ -95,7 +96,7 @@ async fn g4_dropped_requests_do_not_replace_a_working_connection_slow() {
     for _ in 0..20 {
         // The request is sent, and dropped before its reply can arrive.
         let waiter = waiter("n", TTL);
-        let mut request = redis.acquire(&waiter, AcquireMode::Try);
+        let mut request = redis.acquire_one(&waiter, AcquireMode::Try);
         assert!(futures_util::poll!(request.as_mut()).is_pending());
         drop(request);
         tokio::time::sleep(ms(20)).await;
@@ -110,7 +111,7 @@ async fn g4_a_reply_that_came_while_the_runtime_was_blocked_counts() {
     let fixture = Fixture::new().await;
     fixture.try_acquire(&waiter("n", TTL)).await;
     let waiter = waiter("n", TTL);
-    let mut request = fixture.redis.acquire(&waiter, AcquireMode::Try);
+    let mut request = fixture.redis.acquire_one(&waiter, AcquireMode::Try);
     let start = Instant::now();
     // Meanwhile, no other task of this runtime runs.
     while futures_util::poll!(request.as_mut()).is_pending() {
@@ -186,7 +187,7 @@ async fn g8_a_closed_client_sends_nothing_more() {
     fixture.hold(TTL).await;
     fixture.enqueue(&waiter("n", TTL)).await;
     fixture.redis.close().await.unwrap();
-    let error = fixture.redis.acquire(&waiter("n", TTL), AcquireMode::Try).await.unwrap_err();
+    let error = fixture.redis.acquire_one(&waiter("n", TTL), AcquireMode::Try).await.unwrap_err();
     assert_eq!(error.kind(), crate::ErrorKind::Closed);
     wait_until("the end of both connections", || {
         let clients: String = fixture.command(&["CLIENT", "LIST"]);
@@ -214,8 +215,8 @@ async fn idle_clients_send_nothing() {
     let (waiter, token) = fixture.hold(TTL).await;
     let waiting = super::waiter("n", TTL);
     fixture.enqueue(&waiting).await;
-    fixture.redis.release(&waiter, Some(token), false).await.unwrap();
-    fixture.redis.release(&waiting, None, false).await.unwrap();
+    fixture.redis.release(Release::new(&waiter, Some(token), false)).await.unwrap();
+    fixture.redis.release(Release::new(&waiting, None, false)).await.unwrap();
     // The subscription is ready from here on.
     let commands = |fixture: &mut Fixture| {
         let stats: String = fixture.command(&["INFO", "stats"]);

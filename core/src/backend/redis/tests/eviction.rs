@@ -89,7 +89,14 @@ async fn g1_a_deadline_follows_renewals_and_cooldowns() {
     assert!(fixture.is_busy(1).await);
     assert_just_below(fixture.pttl(&lock), TTL * 3);
     fixture.restore(&lease).await;
-    fixture.redis.release_with_cooldown(&lease.waiter, lease.token, false, TTL * 2).await.unwrap();
+    fixture
+        .redis
+        .release(Release {
+            cooldown: TTL * 2,
+            ..Release::new(&lease.waiter, Some(lease.token), false)
+        })
+        .await
+        .unwrap();
     fixture.evict(&[&lock]);
     assert!(fixture.is_busy(1).await);
     assert_just_below(fixture.pttl(&lock), TTL * 2);
@@ -112,7 +119,7 @@ async fn g6_a_del_frees_the_lock_at_once_unless_the_server_has_evicted_a_key() {
     assert!(fixture.is_busy(1).await);
     assert_just_below(fixture.pttl(&keys("n").lock), TTL);
     for _ in ["the deleted lease", "its successor"] {
-        assert!(fixture.redis.force_release(&lease.waiter.name).await.unwrap());
+        assert!(fixture.redis.force_release(&lease.waiter.name, None).await.unwrap());
         assert!(!fixture.is_busy(1).await);
     }
 }
@@ -127,7 +134,7 @@ async fn g7_the_next_use_of_a_slot_removes_the_deadlines_of_crashed_holders() {
     let next = waiter("{n}next", TTL);
     let token = expect_granted(fixture.enqueue(&next).await);
     assert_eq!(fixture.deadlines().len(), 2);
-    fixture.redis.release(&next, Some(token), false).await.unwrap();
+    fixture.redis.release(Release::new(&next, Some(token), false)).await.unwrap();
     assert_eq!(fixture.deadlines(), [""; 0]);
 }
 
@@ -167,7 +174,7 @@ async fn g6_an_evicted_lock_is_shown_and_a_forced_release_ends_it_for_good() {
         fixture.evict(&[&lock, &record, &leases]);
         let info = fixture.redis.inspect(&lease.waiter.name).await.unwrap();
         assert_just_below(info.holders[0].ttl_left.unwrap().as_millis() as i64, TTL);
-        assert!(fixture.redis.force_release(&lease.waiter.name).await.unwrap());
+        assert!(fixture.redis.force_release(&lease.waiter.name, None).await.unwrap());
         assert_eq!(fixture.restore(&lease).await, RenewReply::Lost);
         assert!(!fixture.is_busy(1).await);
     }
@@ -182,9 +189,9 @@ async fn g1_a_rival_s_request_never_changes_a_deadline() {
         let key = fixture.all_keys().into_iter().find(|key| key.contains(":d:{")).unwrap();
         let () = fixture.command(&["ZADD", &key, "9000000000000", &keys("n").lock]);
         let (rival, next) = (fixture.client().await, waiter("n", TTL));
-        expect_queued(rival.acquire(&next, AcquireMode::Enqueue).await.unwrap());
-        rival.release(&next, None, true).await.unwrap();
-        assert!(!rival.force_release_lease(&next.name, Token::new(1).unwrap()).await.unwrap());
+        expect_queued(rival.acquire_one(&next, AcquireMode::Enqueue).await.unwrap());
+        rival.release(Release::new(&next, None, true)).await.unwrap();
+        assert!(!rival.force_release(&next.name, Some(Token::new(1).unwrap())).await.unwrap());
         let deadline: f64 = fixture.command(&["ZSCORE", &key, &keys("n").lock]);
         assert_eq!(deadline, 9e12);
     }
@@ -196,7 +203,7 @@ async fn g4_a_foreign_lock_gets_no_deadline_from_a_forced_release_that_misses_it
     let mut fixture = Fixture::evicting().await;
     let () = fixture.command(&["SET", &keys("n").lock, "1", "PX", "30000"]);
     let name = Name::new("n").unwrap();
-    assert!(!fixture.redis.force_release_lease(&name, Token::new(1).unwrap()).await.unwrap());
+    assert!(!fixture.redis.force_release(&name, Some(Token::new(1).unwrap())).await.unwrap());
     assert_eq!(fixture.deadlines(), [""; 0]);
 }
 
@@ -224,7 +231,7 @@ async fn g1_idle_clients_follow_a_new_policy_from_their_next_request_slow() {
     tokio::time::sleep(ms(1_100)).await;
     fixture.lease(1).await;
     fixture.evict(&[&keys("n").lock]);
-    let reply = rival.acquire(&waiter("n", TTL), AcquireMode::Try).await.unwrap();
+    let reply = rival.acquire_one(&waiter("n", TTL), AcquireMode::Try).await.unwrap();
     assert_eq!(reply, AcquireReply::Busy);
 }
 
@@ -238,6 +245,6 @@ async fn g1_a_call_that_a_new_run_refuses_keeps_the_deadline_of_an_evicted_lock(
     let () = fixture.command(&["REPLICAOF", "127.0.0.1", "1"]);
     let () = fixture.command(&["REPLICAOF", "NO", "ONE"]);
     let () = fixture.command(&["CONFIG", "RESETSTAT"]);
-    let _ = fixture.redis.acquire(&waiter("n", TTL), AcquireMode::Try).await;
+    let _ = fixture.redis.acquire_one(&waiter("n", TTL), AcquireMode::Try).await;
     assert_just_below(fixture.pttl(&keys("n").lock), TTL);
 }

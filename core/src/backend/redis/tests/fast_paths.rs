@@ -240,7 +240,7 @@ impl Fixture {
 
     async fn count_release(&mut self, (waiter, token): (Arc<LockRequest>, Token)) -> u64 {
         self.take_command_count();
-        let reply = self.redis.release(&waiter, Some(token), false).await.unwrap();
+        let reply = self.redis.release(Release::new(&waiter, Some(token), false)).await.unwrap();
         assert_eq!(reply, ReleaseReply::Released);
         self.take_command_count()
     }
@@ -277,7 +277,7 @@ async fn a_free_lock_reads_the_server_s_id_once_and_its_policy_once_a_second() {
     fixture.take_command_count();
     for _ in 0..100 {
         let (holder, token) = fixture.hold(TTL).await;
-        fixture.redis.release(&holder, Some(token), false).await.unwrap();
+        fixture.redis.release(Release::new(&holder, Some(token), false)).await.unwrap();
     }
     let mut connection = fixture.server.connection().await.unwrap();
     let count = fencelock_testkit::redis::calls(&mut connection, &["info"]).await.unwrap();
@@ -309,10 +309,10 @@ async fn g7_a_full_server_rejects_a_new_shared_lease_and_releases_the_others() {
     let record = fixture.record();
     fixture.count_failed_try(2).await;
     for lease in leases {
-        fixture.redis.acquire(&limited("n", TTL, 3), AcquireMode::Try).await.unwrap_err();
+        fixture.redis.acquire_one(&limited("n", TTL, 3), AcquireMode::Try).await.unwrap_err();
         fixture.count_release(lease).await;
     }
-    fixture.redis.acquire(&limited("n", TTL, 3), AcquireMode::Try).await.unwrap_err();
+    fixture.redis.acquire_one(&limited("n", TTL, 3), AcquireMode::Try).await.unwrap_err();
     assert_eq!((fixture.all_keys(), fixture.record()), (vec![keys("n").record], record));
 }
 

@@ -17,8 +17,8 @@ async fn g5_a_release_hands_over_to_the_first_waiter_and_notifies_its_client() {
     let (holder, token) = fixture.hold(TTL).await;
     let [first, second] = [waiter("n", TTL), waiter("n", TTL)];
     expect_queued(fixture.enqueue(&first).await);
-    other.acquire(&second, AcquireMode::Enqueue).await.unwrap();
-    let reply = fixture.redis.release(&holder, Some(token), false).await.unwrap();
+    other.acquire_one(&second, AcquireMode::Enqueue).await.unwrap();
+    let reply = fixture.redis.release(Release::new(&holder, Some(token), false)).await.unwrap();
     assert_eq!(reply, ReleaseReply::Released);
 
     let member = owner_value(&first, &fixture.redis);
@@ -31,7 +31,7 @@ async fn g5_a_release_hands_over_to_the_first_waiter_and_notifies_its_client() {
 
     // Only the client of the next waiter gets a message.
     let next = Token::new(next).unwrap();
-    fixture.redis.release(&first, Some(next), false).await.unwrap();
+    fixture.redis.release(Release::new(&first, Some(next), false)).await.unwrap();
     let message: String = other_inbox.get_message().unwrap().get_payload().unwrap();
     assert_eq!(message, format!("poll {}", owner_value(&second, &other)));
     inbox.set_read_timeout(Some(ms(50))).unwrap();
@@ -49,7 +49,7 @@ async fn g4_a_handover_grants_the_claim_window_and_not_the_ttl_slow() {
         let waiting =
             Arc::new(LockRequest { missed_claim, ..Arc::into_inner(waiter("n", ttl)).unwrap() });
         fixture.enqueue(&waiting).await;
-        fixture.redis.release(&holder, Some(token), false).await.unwrap();
+        fixture.redis.release(Release::new(&holder, Some(token), false)).await.unwrap();
         let names = keys("n");
         assert_just_below(fixture.pttl(&names.lock), window);
         assert_just_below(fixture.pttl(&names.record), ms(600_000) + ttl);
@@ -71,7 +71,7 @@ async fn g4_a_dead_waiter_is_skipped() {
     fixture.insert_queue_entry(&dead, &redis, ms(6_001));
     fixture.insert_queue_entry(&late, &redis, ms(301));
     fixture.insert_queue_entry(&alive, &redis, ms(100));
-    fixture.redis.release(&holder, Some(token), false).await.unwrap();
+    fixture.redis.release(Release::new(&holder, Some(token), false)).await.unwrap();
     assert_eq!(fixture.get(&keys("n").lock), Some(owner_value(&alive, &redis)));
     assert!(fixture.queue().is_empty());
 }
@@ -90,7 +90,7 @@ async fn g4_a_waiter_that_polls_in_time_stays_alive_however_long_it_waits() {
         let owner = waiter.owner.to_string();
         let () = fixture.command(&["ZADD", &keys("n").queue, &until.to_string(), &owner]);
     }
-    fixture.redis.release(&holder, Some(token), false).await.unwrap();
+    fixture.redis.release(Release::new(&holder, Some(token), false)).await.unwrap();
     assert_eq!(fixture.get(&keys("n").lock), Some(owner_value(&alive, &redis)));
     let names = keys("n");
     assert_eq!(
@@ -141,7 +141,7 @@ async fn g4_newcomers_and_tries_do_not_wait_behind_dead_waiters() {
             fixture.insert_queue_entry(&waiter("n", TTL), &redis, ms(ago));
         }
         let waiter = waiter("n", TTL);
-        expect_granted(fixture.redis.acquire(&waiter, mode).await.unwrap());
+        expect_granted(fixture.redis.acquire_one(&waiter, mode).await.unwrap());
         let names = keys("n");
         assert_just_below(fixture.pttl(&names.lock), TTL);
         assert_eq!(fixture.all_keys(), [names.lock, names.record]);
@@ -159,7 +159,7 @@ async fn g4_the_first_waiter_takes_a_free_lock_when_it_polls() {
         fixture.poll(&first).await;
         fixture.enqueue(&second).await;
         fixture.expire_lock();
-        let token = expect_granted(fixture.redis.acquire(&first, mode).await.unwrap());
+        let token = expect_granted(fixture.redis.acquire_one(&first, mode).await.unwrap());
         assert_eq!(fixture.record().unwrap().0, token.get());
         assert_just_below(fixture.pttl(&keys("n").lock), TTL);
         assert_eq!(fixture.queue(), [owner_value(&second, &fixture.redis)]);
@@ -197,7 +197,7 @@ async fn g5_a_late_waiter_keeps_its_queue_entry_until_it_is_skipped() {
         fixture.insert_queue_entry(&late, &redis, ms(50_000));
         fixture.insert_queue_entry(&next, &redis, ms(100));
         // This attempt finds the lock free. It removes the dead waiter, so `late` is first.
-        expect_granted(redis.acquire(&late, mode).await.unwrap());
+        expect_granted(redis.acquire_one(&late, mode).await.unwrap());
         assert_eq!(fixture.queue(), [owner_value(&next, &redis)]);
     }
     // Behind a live holder, a late waiter counts as alive again after its poll.
@@ -206,8 +206,8 @@ async fn g5_a_late_waiter_keeps_its_queue_entry_until_it_is_skipped() {
     let late = waiter("n", TTL);
     let redis = fixture.client().await;
     fixture.insert_queue_entry(&late, &redis, ms(50_000));
-    assert!(expect_queued(redis.acquire(&late, AcquireMode::Poll).await.unwrap()).first);
-    fixture.redis.release(&holder, Some(token), false).await.unwrap();
+    assert!(expect_queued(redis.acquire_one(&late, AcquireMode::Poll).await.unwrap()).first);
+    fixture.redis.release(Release::new(&holder, Some(token), false)).await.unwrap();
     assert_eq!(fixture.get(&keys("n").lock), Some(owner_value(&late, &redis)));
 }
 
@@ -220,8 +220,8 @@ async fn g4_a_skipped_waiter_loses_its_queue_entry() {
     let redis = fixture.client().await;
     fixture.insert_queue_entry(&dead, &redis, ms(7_000));
     fixture.insert_queue_entry(&alive, &redis, ms(10));
-    fixture.redis.release(&holder, Some(token), false).await.unwrap();
-    assert_eq!(redis.acquire(&dead, AcquireMode::Poll).await.unwrap(), AcquireReply::Gone);
+    fixture.redis.release(Release::new(&holder, Some(token), false)).await.unwrap();
+    assert_eq!(redis.acquire_one(&dead, AcquireMode::Poll).await.unwrap(), AcquireReply::Gone);
 }
 
 #[tokio::test]
@@ -251,7 +251,7 @@ async fn g4_malformed_queue_entries_are_dropped() {
     }
     let waiting = waiter("n", TTL);
     fixture.enqueue(&waiting).await;
-    fixture.redis.release(&holder, Some(token), false).await.unwrap();
+    fixture.redis.release(Release::new(&holder, Some(token), false)).await.unwrap();
     assert_eq!(fixture.get(&keys("n").lock), Some(owner_value(&waiting, &fixture.redis)));
 }
 
@@ -265,7 +265,7 @@ async fn g5_after_a_del_by_an_administrator_the_queue_continues_in_order() {
     fixture.enqueue(&second).await;
     fixture.expire_lock();
     // The old holder's release reports the loss, and gives the lock to the next waiter.
-    let reply = fixture.redis.release(&holder, Some(token), false).await.unwrap();
+    let reply = fixture.redis.release(Release::new(&holder, Some(token), false)).await.unwrap();
     assert_eq!(reply, ReleaseReply::Lost);
     assert_eq!(fixture.get(&keys("n").lock), Some(owner_value(&first, &fixture.redis)));
 }

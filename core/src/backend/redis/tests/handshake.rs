@@ -62,10 +62,10 @@ async fn the_minimum_permissions_are_enough_for_everything() {
     }
     assert_eq!(fixture.redis.inspect(&holder.name).await.unwrap().queue.len(), 2);
     assert_eq!(fixture.redis.list().await.unwrap().len(), 1);
-    let reply = fixture.redis.release(&holder, Some(token), true).await.unwrap();
+    let reply = fixture.redis.release(Release::new(&holder, Some(token), true)).await.unwrap();
     assert_eq!(reply, ReleaseReply::Released);
     expect_granted(fixture.poll(&first).await);
-    assert!(fixture.redis.force_release(&holder.name).await.unwrap());
+    assert!(fixture.redis.force_release(&holder.name, None).await.unwrap());
     fixture.expire_lock();
     expect_granted(fixture.enqueue(&second).await);
 }
@@ -91,7 +91,7 @@ async fn g10_a_missing_permission_shows_when_the_client_connects() {
         assert!(!text.contains("p@ss"), "{error}");
     }
     let (redis, _) = connect(&add_user(&server, "weak", &permissions_without("+evalsha"))).await;
-    let error = redis.acquire(&waiter("n", TTL), AcquireMode::Enqueue).await.unwrap_err();
+    let error = redis.acquire_one(&waiter("n", TTL), AcquireMode::Enqueue).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::AuthFailed);
 }
 
@@ -106,7 +106,7 @@ async fn g10_locks_work_without_the_permissions_for_messages() {
         let (holder, token) = fixture.hold(TTL).await;
         let waiting = waiter("n", TTL);
         expect_queued(fixture.enqueue(&waiting).await);
-        fixture.redis.release(&holder, Some(token), false).await.unwrap();
+        fixture.redis.release(Release::new(&holder, Some(token), false)).await.unwrap();
         expect_granted(fixture.poll(&waiting).await);
     }
 }
@@ -122,7 +122,7 @@ async fn g10_without_the_permission_to_scan_only_list_is_rejected() {
     let error = fixture.redis.list().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::AuthFailed, "{error}");
     assert!(fixture.redis.inspect(&holder.name).await.unwrap().queue.is_empty());
-    let reply = fixture.redis.release(&holder, Some(token), true).await.unwrap();
+    let reply = fixture.redis.release(Release::new(&holder, Some(token), true)).await.unwrap();
     assert_eq!(reply, ReleaseReply::Released);
 }
 
@@ -177,9 +177,9 @@ async fn g10_credentials_are_checked_at_once_and_never_shown() {
     ] {
         let (redis, _) = connect(&url).await;
         acquire_after_grace(&redis).await;
-        expect_queued(redis.acquire(&waiter("n", TTL), AcquireMode::Enqueue).await.unwrap());
+        expect_queued(redis.acquire_one(&waiter("n", TTL), AcquireMode::Enqueue).await.unwrap());
         assert_eq!(redis.list().await.unwrap().len(), 1);
-        redis.force_release(&Name::new("n").unwrap()).await.unwrap();
+        redis.force_release(&Name::new("n").unwrap(), None).await.unwrap();
         redis::cmd("FLUSHALL")
             .exec(&mut {
                 let mut raw =

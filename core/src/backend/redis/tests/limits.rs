@@ -24,7 +24,7 @@ impl Fixture {
     }
 
     async fn release_lease(&self, waiter: &Arc<LockRequest>, token: Token) -> ReleaseReply {
-        self.redis.release(waiter, Some(token), false).await.unwrap()
+        self.redis.release(Release::new(waiter, Some(token), false)).await.unwrap()
     }
 
     async fn renew_one(&self, waiter: &Arc<LockRequest>, token: Token) -> RenewReply {
@@ -177,7 +177,7 @@ async fn g4_readers_behind_a_writer_that_withdraws_or_dies_get_the_lock() {
             expect_granted(fixture.enqueue(&behind).await);
         } else {
             expect_queued(fixture.enqueue(&behind).await);
-            fixture.redis.release(&writer, None, false).await.unwrap();
+            fixture.redis.release(Release::new(&writer, None, false)).await.unwrap();
         }
         assert_eq!(fixture.holders().await, owners(&[&reader, &behind]));
         assert_eq!(fixture.release_lease(&reader, token).await, ReleaseReply::Released);
@@ -191,13 +191,13 @@ async fn g8_a_repeated_attempt_is_granted_the_same_shared_lease() {
     let (reader, token) = fixture.hold_limited(NO_LIMIT).await;
     fixture.hold_limited(NO_LIMIT).await;
     for mode in [AcquireMode::Enqueue, AcquireMode::Poll, AcquireMode::Try] {
-        assert_eq!(expect_granted(fixture.redis.acquire(&reader, mode).await.unwrap()), token);
+        assert_eq!(expect_granted(fixture.redis.acquire_one(&reader, mode).await.unwrap()), token);
     }
     assert_eq!(fixture.holders().await.len(), 2);
     // An owner id that has ended never comes back.
-    fixture.redis.release(&reader, Some(token), true).await.unwrap();
+    fixture.redis.release(Release::new(&reader, Some(token), true)).await.unwrap();
     for mode in [AcquireMode::Enqueue, AcquireMode::Poll, AcquireMode::Try] {
-        assert_eq!(fixture.redis.acquire(&reader, mode).await.unwrap(), AcquireReply::Gone);
+        assert_eq!(fixture.redis.acquire_one(&reader, mode).await.unwrap(), AcquireReply::Gone);
     }
 }
 
@@ -207,7 +207,7 @@ async fn g6_a_forced_release_ends_all_leases_that_exist() {
     let fixture = Fixture::new().await;
     let holders = [fixture.hold_limited(2).await, fixture.hold_limited(2).await];
     let waiting = [fixture.queue_limited(1).await, fixture.queue_limited(2).await];
-    assert!(fixture.redis.force_release(&Name::new("n").unwrap()).await.unwrap());
+    assert!(fixture.redis.force_release(&Name::new("n").unwrap(), None).await.unwrap());
     assert_eq!(fixture.holders().await, owners(&[&waiting[0]]));
     // The record remembers only the newest lost lease.
     for ((holder, token), reply) in holders.iter().zip([ReleaseReply::Unknown, ReleaseReply::Lost])
@@ -246,8 +246,11 @@ async fn g7_a_full_server_still_renews_and_releases_shared_leases() {
     expect_queued(fixture.poll(&waiting).await);
     assert!(matches!(fixture.renew_one(&first, first_token).await, RenewReply::Renewed(_)));
     assert_eq!(fixture.release_lease(&first, first_token).await, ReleaseReply::Released);
-    let reply =
-        fixture.redis.release_with_cooldown(&second, second_token, true, ms(9_000)).await.unwrap();
+    let reply = fixture
+        .redis
+        .release(Release { cooldown: ms(9_000), ..Release::new(&second, Some(second_token), true) })
+        .await
+        .unwrap();
     assert_eq!(reply, ReleaseReply::Released);
     assert_eq!(fixture.lock_info().await.holders.len(), 2);
 }
@@ -261,8 +264,11 @@ async fn g1_a_released_lease_blocks_the_lock_until_its_cooldown_ends() {
         let (holder, token) = fixture.hold_limited(limit).await;
         let waiting = waiter("n", TTL);
         expect_queued(fixture.enqueue(&waiting).await);
-        let released =
-            fixture.redis.release_with_cooldown(&holder, token, false, ms(9_000)).await.unwrap();
+        let released = fixture
+            .redis
+            .release(Release { cooldown: ms(9_000), ..Release::new(&holder, Some(token), false) })
+            .await
+            .unwrap();
         assert_eq!(released, ReleaseReply::Released);
         let info = fixture.lock_info().await;
         assert_eq!((info.state, info.token), (LockState::Cooldown, Some(token)));
@@ -352,7 +358,7 @@ async fn g1_g5_the_scripts_agree_with_the_in_memory_table_slow() {
                 } else {
                     limited(name.as_str(), TTL, LIMITS[pick(LIMITS.len())])
                 };
-                let actual = fixture.redis.acquire(&waiter, mode).await.unwrap();
+                let actual = fixture.redis.acquire_one(&waiter, mode).await.unwrap();
                 let expected = table.acquire(Owner::new(&waiter, client), mode, &mut env);
                 let kind_of = |reply| match reply {
                     AcquireReply::Granted(..) => "granted",
@@ -367,11 +373,11 @@ async fn g1_g5_the_scripts_agree_with_the_in_memory_table_slow() {
             } else if kind < 9 {
                 let at = pick(waiters.len());
                 if let Some(waiter) = waiters.remove(at) {
-                    fixture.redis.release(&waiter, None, false).await.unwrap();
+                    fixture.redis.release(Release::new(&waiter, None, false)).await.unwrap();
                     table.release(waiter.owner, None, Duration::ZERO, &mut env);
                 }
             } else {
-                let actual = fixture.redis.force_release(&name).await.unwrap();
+                let actual = fixture.redis.force_release(&name, None).await.unwrap();
                 assert_eq!(actual, table.force_release(&mut env), "{context}");
             }
             let (actual, expected) =
@@ -403,7 +409,7 @@ async fn g1_no_late_request_shortens_a_lease() {
             fixture.redis.renew(vec![long]).await.unwrap();
             match late {
                 Some(mode) => {
-                    _ = expect_granted(fixture.redis.acquire(&holder, mode).await.unwrap())
+                    _ = expect_granted(fixture.redis.acquire_one(&holder, mode).await.unwrap())
                 }
                 None => assert_ne!(fixture.renew_one(&holder, token).await, RenewReply::Lost),
             }
@@ -422,7 +428,11 @@ async fn g1_no_late_request_shortens_a_lease() {
 async fn g8_a_shared_lease_stays_released_after_its_cooldown() {
     let mut fixture = Fixture::new().await;
     let (holder, token) = fixture.hold_limited(2).await;
-    fixture.redis.release_with_cooldown(&holder, token, false, TTL).await.unwrap();
+    fixture
+        .redis
+        .release(Release { cooldown: TTL, ..Release::new(&holder, Some(token), false) })
+        .await
+        .unwrap();
     fixture.expire_lock();
     fixture.hold_limited(2).await;
     assert_eq!(fixture.release_lease(&holder, token).await, ReleaseReply::Superseded);
@@ -459,7 +469,11 @@ async fn g1_a_release_that_may_not_store_its_cooldown_leaves_no_half_of_a_lease(
     let mut fixture = Fixture::new().await;
     let (reader, token) = fixture.hold_limited(NO_LIMIT).await;
     let () = fixture.command(&["ACL", "SETUSER", "default", "-zadd"]);
-    fixture.redis.release_with_cooldown(&reader, token, false, TTL).await.unwrap_err();
+    fixture
+        .redis
+        .release(Release { cooldown: TTL, ..Release::new(&reader, Some(token), false) })
+        .await
+        .unwrap_err();
     let () = fixture.command(&["ACL", "SETUSER", "default", "+zadd"]);
     let (writer, _) = fixture.hold_limited(1).await;
     assert_eq!(fixture.holders().await, owners(&[&writer]));
@@ -472,6 +486,6 @@ async fn g1_a_release_that_may_not_store_the_lock_leaves_no_lease_to_claim() {
     let (writer, token) = fixture.hold_limited(1).await;
     let reader = fixture.queue_limited(NO_LIMIT).await;
     let () = fixture.command(&["ACL", "SETUSER", "default", "-set"]);
-    fixture.redis.release(&writer, Some(token), false).await.unwrap_err();
+    fixture.redis.release(Release::new(&writer, Some(token), false)).await.unwrap_err();
     assert_eq!(fixture.poll(&reader).await, AcquireReply::Gone);
 }

@@ -11,14 +11,14 @@ use fencelock_testkit::redis::{RUN_KEY, RedisServer};
 use redis::{Connection, FromRedisValue, ToRedisArgs};
 
 use super::{Redis, owner_value, scripts};
-use crate::backend::Backend;
 use crate::backend::testing::{self, HANG_TIMEOUT, expect_queued, expect_soon, ms, wait_until};
+use crate::backend::{AcquireOne, Backend};
 use crate::config::settings::{BackendKind, Settings};
 use crate::config::url::BackendUrl;
 use crate::leases::registry::Registry;
 use crate::name::Name;
 use crate::options::ClientOptions;
-use crate::protocol::messages::{AcquireMode, AcquireReply, LockRequest};
+use crate::protocol::messages::{AcquireMode, AcquireReply, LockRequest, Release};
 use crate::protocol::owner::OwnerId;
 use crate::token::Token;
 
@@ -146,15 +146,15 @@ impl Fixture {
     }
 
     async fn enqueue(&self, waiter: &Arc<LockRequest>) -> AcquireReply {
-        self.redis.acquire(waiter, AcquireMode::Enqueue).await.unwrap()
+        self.redis.acquire_one(waiter, AcquireMode::Enqueue).await.unwrap()
     }
 
     async fn poll(&self, waiter: &Arc<LockRequest>) -> AcquireReply {
-        self.redis.acquire(waiter, AcquireMode::Poll).await.unwrap()
+        self.redis.acquire_one(waiter, AcquireMode::Poll).await.unwrap()
     }
 
     async fn try_acquire(&self, waiter: &Arc<LockRequest>) -> AcquireReply {
-        self.redis.acquire(waiter, AcquireMode::Try).await.unwrap()
+        self.redis.acquire_one(waiter, AcquireMode::Try).await.unwrap()
     }
 
     /// Acquires the lock with a new waiter.
@@ -250,7 +250,7 @@ fn expect_granted(reply: AcquireReply) -> Token {
 async fn acquire_after_grace(redis: &Redis) -> Token {
     let waiter = waiter("n", TTL);
     loop {
-        match redis.acquire(&waiter, AcquireMode::Enqueue).await {
+        match redis.acquire_one(&waiter, AcquireMode::Enqueue).await {
             Ok(reply) => return expect_granted(reply),
             Err(error) => {
                 tokio::time::sleep(error.pause().unwrap_or_else(|| panic!("{error}"))).await

@@ -313,10 +313,10 @@ async fn g7_a_request_that_arrives_after_its_withdrawal_gets_no_vote_slow() {
     let servers = [0; 3].map(|_| RedisServer::start());
     let quorum = connect_to_quorum(&servers, Arc::default()).await;
     let (ended, live) = (waiter("n", TTL), waiter("n", TTL));
-    quorum.release(&ended, None, true).await.unwrap();
-    let reply = quorum.acquire(&ended, AcquireMode::Enqueue).await;
+    quorum.release(Release::new(&ended, None, true)).await.unwrap();
+    let reply = quorum.acquire_one(&ended, AcquireMode::Enqueue).await;
     assert!(!matches!(reply, Ok(AcquireReply::Granted(..))), "{reply:?}");
-    expect_granted(quorum.acquire(&live, AcquireMode::Enqueue).await.unwrap());
+    expect_granted(quorum.acquire_one(&live, AcquireMode::Enqueue).await.unwrap());
 }
 
 #[test]
@@ -348,7 +348,7 @@ async fn g6_a_single_vote_with_an_old_token_does_not_end_the_successor_slow() {
     for (server, token) in servers.iter().zip([116, 116, 100]) {
         server.query::<()>(&["MSET", &lock, &successor, &record, &format!("{token} 0 0 0")]);
     }
-    let force = async |token| quorum.force_release_lease(&name, Token::new_clamped(token)).await;
+    let force = async |token| quorum.force_release(&name, Some(Token::new_clamped(token))).await;
     assert!(!matches!(force(100).await, Ok(true)));
     servers[0].kill();
     assert_eq!(force(100).await.unwrap_err().kind(), crate::ErrorKind::Unavailable);
@@ -368,7 +368,7 @@ async fn g2_g3_a_bare_majority_knows_its_token_and_survives_the_loss_of_a_voter_
         servers[2].query::<()>(&["SET", &lock, "rival"]);
         let token = loop {
             if let Ok(AcquireReply::Granted(token, _)) =
-                quorum.acquire(&lease, AcquireMode::Poll).await
+                quorum.acquire_one(&lease, AcquireMode::Poll).await
             {
                 break token;
             }
@@ -387,7 +387,7 @@ async fn g2_g3_a_bare_majority_knows_its_token_and_survives_the_loss_of_a_voter_
         assert!(matches!(replies[0], Ok(RenewReply::Renewed(_))), "{replies:?}");
         for _ in 0..2 {
             assert_eq!(
-                quorum.release(&lease, Some(token), false).await.unwrap(),
+                quorum.release(Release::new(&lease, Some(token), false)).await.unwrap(),
                 ReleaseReply::Released
             );
         }
@@ -401,9 +401,9 @@ async fn g4_a_release_wakes_the_waiter_of_its_client_slow() {
     let quorum = connect_to_quorum(&servers, events.clone()).await;
     let (holder, next) = (waiter("n", TTL), waiter("n", TTL));
     let inbox = events.add_waiter(next.owner);
-    let token = expect_granted(quorum.acquire(&holder, AcquireMode::Try).await.unwrap());
-    quorum.acquire(&next, AcquireMode::Enqueue).await.unwrap();
-    quorum.release(&holder, Some(token), false).await.unwrap();
+    let token = expect_granted(quorum.acquire_one(&holder, AcquireMode::Try).await.unwrap());
+    quorum.acquire_one(&next, AcquireMode::Enqueue).await.unwrap();
+    quorum.release(Release::new(&holder, Some(token), false)).await.unwrap();
     assert!(futures_util::FutureExt::now_or_never(inbox.next()).is_some());
 }
 
@@ -416,6 +416,6 @@ async fn g1_uptime_ends_no_wait_while_a_server_is_away_slow() {
     servers[1].restart();
     servers[1].step_clock(3_600);
     for _ in 0..2 {
-        quorum.acquire(&waiter("n", TTL), AcquireMode::Try).await.unwrap_err();
+        quorum.acquire_one(&waiter("n", TTL), AcquireMode::Try).await.unwrap_err();
     }
 }

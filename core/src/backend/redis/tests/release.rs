@@ -9,7 +9,7 @@ impl Fixture {
         waiter: &Arc<LockRequest>,
         token: impl Into<Option<Token>>,
     ) -> ReleaseReply {
-        self.redis.release(waiter, token.into(), false).await.unwrap()
+        self.redis.release(Release::new(waiter, token.into(), false)).await.unwrap()
     }
 }
 
@@ -87,7 +87,8 @@ async fn g8_the_token_decides_the_reply_to_a_release() {
         if let Some(record) = &record {
             fixture.set(&names.record, record);
         }
-        let reply = fixture.redis.release(&waiter, Token::new(token), true).await.unwrap();
+        let reply =
+            fixture.redis.release(Release::new(&waiter, Token::new(token), true)).await.unwrap();
         let row = format!("is_holder {is_holder}, flag {flag:?}, token {token}");
         assert_eq!(reply, expected, "{row}");
         assert_eq!(fixture.get(&names.lock), (!is_holder).then_some(holder), "{row}");
@@ -211,7 +212,10 @@ async fn g7_a_release_also_ends_a_lease_from_a_late_enqueue_of_its_owner() {
     let again = expect_granted(fixture.enqueue(&waiter).await);
     assert!(again > token);
     // This releases the first lease, which was lost. Nothing stays behind.
-    assert_eq!(fixture.redis.release(&waiter, Some(token), true).await.unwrap(), Lost);
+    assert_eq!(
+        fixture.redis.release(Release::new(&waiter, Some(token), true)).await.unwrap(),
+        Lost
+    );
     assert_eq!(fixture.get(&keys("n").lock), None);
     assert_eq!(fixture.record().unwrap(), (again.get(), "R".to_owned(), token.get()));
     assert_eq!(fixture.enqueue(&waiter).await, AcquireReply::Gone);
@@ -227,7 +231,7 @@ async fn g7_every_key_expires() {
     fixture.poll(&first).await;
     fixture.enqueue(&second).await;
     fixture.enqueue(&second).await;
-    fixture.redis.release(&waiter("n", TTL), None, true).await.unwrap();
+    fixture.redis.release(Release::new(&waiter("n", TTL), None, true)).await.unwrap();
     let assert_limited = |fixture: &mut Fixture| {
         for key in fixture.all_keys() {
             let left = fixture.pttl(&key);
@@ -247,7 +251,7 @@ async fn g7_every_key_expires() {
 #[ignore = "needs a server: make test-core"]
 async fn g7_a_tombstone_expires() {
     let mut fixture = Fixture::new().await;
-    fixture.redis.release(&waiter("n", TTL), None, true).await.unwrap();
+    fixture.redis.release(Release::new(&waiter("n", TTL), None, true)).await.unwrap();
     let keys = fixture.all_keys();
     assert_eq!(keys.len(), 1, "{keys:?}");
     assert_just_below(fixture.pttl(&keys[0]), ms(120_000));

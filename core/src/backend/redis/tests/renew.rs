@@ -19,7 +19,8 @@ impl Fixture {
     /// Acquires many locks at once.
     async fn hold_many(&self, count: usize) -> Vec<Renewal> {
         let waiters: Vec<_> = (0..count).map(|n| waiter(&format!("n{n}"), TTL)).collect();
-        let replies = waiters.iter().map(|waiter| self.redis.acquire(waiter, AcquireMode::Enqueue));
+        let replies =
+            waiters.iter().map(|waiter| self.redis.acquire_one(waiter, AcquireMode::Enqueue));
         let replies = futures_util::future::join_all(replies).await;
         let renewal = |(waiter, reply): (Arc<LockRequest>, Result<AcquireReply>)| {
             Renewal::new(waiter, expect_granted(reply.unwrap()))
@@ -123,7 +124,7 @@ async fn g6_a_server_that_forgot_the_scripts_gets_them_again() {
     let (held, token) = fixture.hold(TTL).await;
     let () = fixture.command(&["SCRIPT", "FLUSH"]);
     assert_eq!(
-        fixture.redis.release(&held, Some(token), false).await.unwrap(),
+        fixture.redis.release(Release::new(&held, Some(token), false)).await.unwrap(),
         crate::protocol::messages::ReleaseReply::Released
     );
     // The server knows the script from here on, so one call is one command.

@@ -38,7 +38,7 @@ impl Fixture {
     }
 
     pub(super) async fn end(&self, lease: &Renewal) -> ReleaseReply {
-        self.redis.release(&lease.waiter, Some(lease.token), false).await.unwrap()
+        self.redis.release(Release::new(&lease.waiter, Some(lease.token), false)).await.unwrap()
     }
 }
 
@@ -56,7 +56,7 @@ async fn g1_a_restored_lease_keeps_rivals_out_until_its_release_which_reports_th
         assert_just_below(fixture.pttl(&keys("n").lock), LEFT);
         let rival = fixture.client().await;
         let try_acquire =
-            async || rival.acquire(&waiter("n", TTL), AcquireMode::Try).await.unwrap();
+            async || rival.acquire_one(&waiter("n", TTL), AcquireMode::Try).await.unwrap();
         assert_eq!(try_acquire().await, AcquireReply::Busy);
         assert_eq!(fixture.renew_until_reply(&lease).await, RenewReply::Kept);
         assert_eq!(fixture.end(&lease).await, ReleaseReply::Lost);
@@ -83,11 +83,11 @@ async fn g6_a_restore_only_takes_the_room_that_a_new_holder_has_left() {
         let mut fixture = Fixture::new().await;
         let lease = fixture.forgotten(own_limit).await;
         let (rival, entered) = (fixture.client().await, limited("n", TTL, other_limit));
-        let token = expect_granted(rival.acquire(&entered, AcquireMode::Try).await.unwrap());
+        let token = expect_granted(rival.acquire_one(&entered, AcquireMode::Try).await.unwrap());
         fixture.restore(&lease).await;
         assert_eq!(rival.inspect(&entered.name).await.unwrap().holders.len(), holders);
         fixture.end(&lease).await;
-        let reply = rival.release(&entered, Some(token), false).await.unwrap();
+        let reply = rival.release(Release::new(&entered, Some(token), false)).await.unwrap();
         assert_eq!(reply, ReleaseReply::Released, "{own_limit} next to {other_limit}");
         assert_eq!(fixture.get(&keys("n").lock), None);
     }
@@ -99,7 +99,7 @@ async fn g6_a_restore_spares_a_new_holder_whose_token_is_lower() {
     let mut fixture = Fixture::new().await;
     let lease = fixture.forgotten(1).await;
     let (rival, entered) = (fixture.client().await, waiter("n", TTL));
-    let token = expect_granted(rival.acquire(&entered, AcquireMode::Try).await.unwrap());
+    let token = expect_granted(rival.acquire_one(&entered, AcquireMode::Try).await.unwrap());
     let token = Token::new(token.get() + 20_000_000).unwrap();
     fixture.restore(&Renewal { token, ..lease }).await;
     assert_eq!(fixture.get(&keys("n").lock), Some(owner_value(&entered, &rival)));
@@ -111,11 +111,14 @@ async fn g6_a_restored_lease_hides_no_loss_of_a_holder_in_between() {
     let mut fixture = Fixture::new().await;
     let lease = fixture.forgotten(2).await;
     let (rival, entered) = (fixture.client().await, waiter("n", TTL));
-    let token = expect_granted(rival.acquire(&entered, AcquireMode::Try).await.unwrap());
+    let token = expect_granted(rival.acquire_one(&entered, AcquireMode::Try).await.unwrap());
     fixture.expire_lock();
     fixture.restore(&lease).await;
     fixture.end(&lease).await;
-    assert_eq!(rival.release(&entered, Some(token), false).await.unwrap(), ReleaseReply::Lost);
+    assert_eq!(
+        rival.release(Release::new(&entered, Some(token), false)).await.unwrap(),
+        ReleaseReply::Lost
+    );
 }
 
 #[tokio::test]
@@ -155,7 +158,7 @@ async fn g6_no_restore_undoes_a_del_of_a_shared_lock_or_a_forced_release() {
             fixture.lease(limit).await;
         }
         if is_forced {
-            assert!(fixture.redis.force_release(&lease.waiter.name).await.unwrap());
+            assert!(fixture.redis.force_release(&lease.waiter.name, None).await.unwrap());
         } else {
             fixture.expire_lock();
         }

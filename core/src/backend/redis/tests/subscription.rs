@@ -44,7 +44,7 @@ async fn g4_the_first_queued_reply_subscribes_and_then_all_waiters_poll() {
     expect_queued(fixture.enqueue(&second).await);
     assert_eq!(listeners(&mut fixture), 1, "one per client");
     fixture.shift_last_grant(3_600);
-    fixture.redis.release(&holder, Some(token), false).await.unwrap();
+    fixture.redis.release(Release::new(&holder, Some(token), false)).await.unwrap();
     assert_eq!(next_notification(&first_inbox).await, Notification::Changed);
     let no_more = timeout(ms(50), next_notification(&second_inbox)).await;
     assert!(no_more.is_err(), "{no_more:?}");
@@ -77,13 +77,13 @@ async fn g4_the_first_lost_message_reveals_a_dead_subscription_slow() {
     let (holder, token) = fixture.hold(TTL).await;
     let waiting = waiter("n", TTL);
     let inbox = registry.add_waiter(waiting.owner);
-    expect_queued(redis.acquire(&waiting, AcquireMode::Enqueue).await.unwrap());
+    expect_queued(redis.acquire_one(&waiting, AcquireMode::Enqueue).await.unwrap());
     assert_eq!(next_notification(&inbox).await, Notification::Changed);
     proxy.pause_connections();
-    fixture.redis.release(&holder, Some(token), false).await.unwrap();
+    fixture.redis.release(Release::new(&holder, Some(token), false)).await.unwrap();
     // The first poll finds that its own connection is dead. The next poll finds the grant.
-    assert!(timeout(ms(300), redis.acquire(&waiting, AcquireMode::Poll)).await.is_err());
-    let reply = expect_soon("a reply", redis.acquire(&waiting, AcquireMode::Poll)).await;
+    assert!(timeout(ms(300), redis.acquire_one(&waiting, AcquireMode::Poll)).await.is_err());
+    let reply = expect_soon("a reply", redis.acquire_one(&waiting, AcquireMode::Poll)).await;
     expect_granted(reply.unwrap());
     assert_eq!(next_notification(&inbox).await, Notification::Changed, "subscribed again");
 }
@@ -103,7 +103,7 @@ async fn g4_malformed_messages_are_ignored() {
         let () = fixture.command(&["PUBLISH", &channel, message]);
     }
     assert!(timeout(ms(50), next_notification(&inbox)).await.is_err());
-    fixture.redis.release(&holder, Some(token), false).await.unwrap();
+    fixture.redis.release(Release::new(&holder, Some(token), false)).await.unwrap();
     assert_eq!(next_notification(&inbox).await, Notification::Changed);
 }
 
@@ -141,7 +141,7 @@ async fn g4_long_replies_arrive_and_huge_ones_only_cost_the_connection() {
         let name = Name::new("long").unwrap();
 
         let () = fixture.command(&["SETRANGE", &keys("long").lock, "70000000", "x"]);
-        let error = fixture.redis.force_release(&name).await.unwrap_err();
+        let error = fixture.redis.force_release(&name, None).await.unwrap_err();
         assert!(error.to_string().contains("too large"), "{error}");
         let () = fixture.command(&["EVAL", publish, "1", &keys("long").lock, &channel]);
         assert_eq!(next_notification(&inbox).await, Notification::Changed, "subscribed again");
@@ -152,7 +152,7 @@ async fn g4_long_replies_arrive_and_huge_ones_only_cost_the_connection() {
         assert_eq!(values.unwrap()[0].len(), 1_000_000);
         // The waiter's heartbeat may have expired by now.
         fixture.poll(&next).await;
-        fixture.redis.release(&holder, Some(token), false).await.unwrap();
+        fixture.redis.release(Release::new(&holder, Some(token), false)).await.unwrap();
         assert_eq!(next_notification(&inbox).await, Notification::Changed);
     }
 }

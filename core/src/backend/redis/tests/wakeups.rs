@@ -60,16 +60,19 @@ async fn g4_a_cooldown_wakes_each_waiter_that_becomes_the_first() {
         let token = expect_granted(fixture.enqueue(&holder).await);
         let [impatient, dead, first, second, dying, third, last] = fixture.queue_live(wanted).await;
 
-        let withdrawal = fixture.redis.release(&impatient, None, false);
+        let withdrawal = fixture.redis.release(Release::new(&impatient, None, false));
         assert_eq!(fixture.woken_by(withdrawal).await, [], "there is no cooldown yet");
         fixture.kill_first(&dead);
-        let release = fixture.redis.release_with_cooldown(&holder, token, false, ms(300_000));
+        let release = fixture.redis.release(Release {
+            cooldown: ms(300_000),
+            ..Release::new(&holder, Some(token), false)
+        });
         assert_eq!(fixture.woken_by(release).await, [first.owner]);
         assert_eq!(fixture.woken_by(fixture.poll(&last)).await, [], "nothing has changed");
-        let withdrawal = fixture.redis.release(&first, None, false);
+        let withdrawal = fixture.redis.release(Release::new(&first, None, false));
         assert_eq!(fixture.woken_by(withdrawal).await, [second.owner]);
 
-        fixture.redis.release(&second, None, false).await.unwrap();
+        fixture.redis.release(Release::new(&second, None, false)).await.unwrap();
         fixture.kill_first(&dying);
         assert_eq!(fixture.woken_by(fixture.enqueue(&limited("n", TTL, 1))).await, [third.owner]);
         fixture.kill_first(&third);
@@ -85,7 +88,11 @@ async fn g4_a_waiter_that_takes_a_permit_wakes_the_next_one_behind_a_cooldown() 
     let holders = [0; 2].map(|_| limited("n", ms(600_000), 2));
     for holder in &holders {
         let token = expect_granted(fixture.enqueue(holder).await);
-        fixture.redis.release_with_cooldown(holder, token, false, ms(300_000)).await.unwrap();
+        fixture
+            .redis
+            .release(Release { cooldown: ms(300_000), ..Release::new(holder, Some(token), false) })
+            .await
+            .unwrap();
     }
     // The first waiter's lease will outlast the second cooldown.
     let first = limited("n", ms(600_000), 2);
@@ -111,8 +118,10 @@ async fn g4_each_script_that_admits_a_hundred_readers_wakes_the_next_one() {
         let owners = readers.each_ref().map(|reader| reader.owner);
         let step = async {
             match script {
-                "release" => _ = fixture.redis.release(&writer, Some(token), false).await,
-                "force_release" => _ = fixture.redis.force_release(&writer.name).await,
+                "release" => {
+                    _ = fixture.redis.release(Release::new(&writer, Some(token), false)).await
+                }
+                "force_release" => _ = fixture.redis.force_release(&writer.name, None).await,
                 "poll" => _ = fixture.poll(&readers[0]).await,
                 _ => _ = fixture.try_acquire(&waiter("n", TTL)).await,
             }

@@ -116,8 +116,10 @@ async fn g7_twenty_creates_that_are_cancelled_in_flight_leave_no_node() {
             drop(fixture.acquire(waiter, AcquireMode::Enqueue));
         }
         fixture.proxy.wait_until_holding().await;
-        let releases: Vec<_> =
-            waiters.iter().map(|waiter| fixture.zookeeper.release(waiter, None, true)).collect();
+        let releases: Vec<_> = waiters
+            .iter()
+            .map(|waiter| fixture.zookeeper.release(Release::new(waiter, None, true)))
+            .collect();
         fixture.proxy.clear_rule();
         fixture.proxy.resume();
         for release in releases {

@@ -43,8 +43,9 @@ async fn g6_list_skips_nodes_that_are_not_locks() {
 async fn g6_a_forced_release_also_ends_a_foreign_holder() {
     let fixture = Fixture::new().await;
     let name = Name::new("n").unwrap();
-    let force =
-        async || expect_soon("a reply", fixture.zookeeper.force_release(&name)).await.unwrap();
+    let force = async || {
+        expect_soon("a reply", fixture.zookeeper.force_release(&name, None)).await.unwrap()
+    };
     assert!(!force().await);
     fixture.create_foreign_node("lock-").await;
     let waiting = fixture.add_waiter(TTL).await;
@@ -60,11 +61,11 @@ async fn g7_closing_ends_the_sessions_and_their_nodes_at_once() {
     let fixture = Fixture::new().await;
     let closed = fixture.other_client().await;
     let holder = waiter(TTL);
-    expect_granted(closed.acquire(&holder, AcquireMode::Enqueue).await.unwrap());
+    expect_granted(closed.acquire_one(&holder, AcquireMode::Enqueue).await.unwrap());
     let waiting = fixture.add_waiter(TTL).await;
     expect_soon("the end", closed.close()).await.unwrap();
     fixture.poll_until_granted(&waiting).await;
-    assert_eq!(closed.acquire(&holder, AcquireMode::Poll).await.unwrap(), AcquireReply::Gone);
+    assert_eq!(closed.acquire_one(&holder, AcquireMode::Poll).await.unwrap(), AcquireReply::Gone);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -73,7 +74,7 @@ async fn g7_a_client_that_is_dropped_ends_its_sessions() {
     let fixture = Fixture::new().await;
     let dropped = fixture.other_client().await;
     let holder = waiter(TTL);
-    expect_granted(dropped.acquire(&holder, AcquireMode::Enqueue).await.unwrap());
+    expect_granted(dropped.acquire_one(&holder, AcquireMode::Enqueue).await.unwrap());
     let waiting = fixture.add_waiter(TTL).await;
     drop(dropped);
     fixture.poll_until_granted(&waiting).await;

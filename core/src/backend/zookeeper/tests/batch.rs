@@ -135,7 +135,7 @@ async fn g8_a_dropped_batch_and_concurrent_releases_agree() {
     for layout in ["curator", "plain"] {
         let fixture = Fixture::with_layout(layout).await;
         let leases = fixture.hold_many("p", 4).await;
-        let earlier = fixture.zookeeper.release(&leases[0].0, None, false);
+        let earlier = fixture.zookeeper.release(Release::new(&leases[0].0, None, false));
         drop(fixture.zookeeper.release_batch(leases.clone()));
         let later = join_all(leases[1..].iter().map(|(waiter, _)| fixture.release(waiter))).await;
         assert_eq!((earlier.await.unwrap(), later), (Released, vec![Released; 3]), "{layout}");

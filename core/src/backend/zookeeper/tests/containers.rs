@@ -147,10 +147,10 @@ async fn g4_g3_acquires_succeed_while_their_directory_is_removed() {
     for _ in 0..50 {
         assert!(last.replace(fixture.use_once().await) < last);
         let waiter = waiter(TTL);
-        let reply = other.acquire(&waiter, AcquireMode::Try);
+        let reply = other.acquire_one(&waiter, AcquireMode::Try);
         let (reply, _) = futures_util::future::join(reply, fixture.remove_leftovers()).await;
         assert!(last.replace(expect_granted(reply.unwrap())) < last);
-        other.release(&waiter, None, false).await.unwrap();
+        other.release(Release::new(&waiter, None, false)).await.unwrap();
         other.remove_leftovers().await.unwrap();
     }
 }

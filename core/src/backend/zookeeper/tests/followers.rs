@@ -22,7 +22,7 @@ fn cart() -> Cart {
 }
 
 fn send(backend: &ZooKeeper, cart: &Cart, mode: AcquireMode) -> ReplyFuture<CartReply> {
-    backend.acquire_with_followers(&cart[0], mode, &cart[1..])
+    backend.acquire(&cart[0], mode, &cart[1..])
 }
 
 /// Returns the tokens of the granted names, which include the waiter's.
@@ -41,7 +41,7 @@ async fn take(backend: &ZooKeeper, cart: &Cart) -> Vec<Token> {
 }
 
 async fn withdraw(backend: &ZooKeeper, cart: &[Arc<LockRequest>]) {
-    let releases = cart.iter().map(|waiter| backend.release(waiter, None, true));
+    let releases = cart.iter().map(|waiter| backend.release(Release::new(waiter, None, true)));
     expect_soon("the releases", futures_util::future::try_join_all(releases)).await.unwrap();
 }
 
@@ -91,7 +91,7 @@ async fn g4_new_names_cost_two_requests_and_known_names_three() {
     let names = Vec::from_iter((0..500).map(|number| format!("product/{number:04}")));
     let cart = cart_with_limit(1, &names);
     let next = Vec::from_iter(cart[1..].iter().map(|waiter| waiter.name.clone()));
-    assert_eq!(fixture.zookeeper.max_followers(&cart[0], &next), 499);
+    assert_eq!(fixture.zookeeper.inner.max_followers(&cart[0], &next), 499);
     for expected in [&[Op::MultiRead][..], &[Op::MultiRead; 2]] {
         let cart = cart_with_limit(1, &names);
         fixture.proxy.take_frames();
@@ -120,10 +120,10 @@ async fn g1_followers_are_plain_holders() {
             assert_eq!(info.holders[0].token, Some(*token), "{layout}");
         }
         assert_eq!(
-            other.acquire(&waiter(TTL), AcquireMode::Try).await.unwrap(),
+            other.acquire_one(&waiter(TTL), AcquireMode::Try).await.unwrap(),
             AcquireReply::Busy
         );
-        assert!(other.force_release(&cart[2].name).await.unwrap());
+        assert!(other.force_release(&cart[2].name, None).await.unwrap());
         let renewal = |at: usize| Renewal::new(cart[at].clone(), tokens[at]);
         let replies = fixture.zookeeper.renew(vec![renewal(1), renewal(2)]).await.unwrap();
         assert!(matches!(replies[..], [Ok(RenewReply::Renewed(_)), Ok(RenewReply::Lost)]));
@@ -267,11 +267,14 @@ async fn the_longest_names_fit_into_a_transaction_below_a_chroot() {
     let names = (0..500).map(|number| format!("{number:04}{}", "/".repeat(1_020)));
     let mut cart = cart_with_limit(1, names);
     let next = Vec::from_iter(cart[1..].iter().map(|waiter| waiter.name.clone()));
-    cart.truncate(1 + client.max_followers(&cart[0], &next));
+    cart.truncate(1 + client.inner.max_followers(&cart[0], &next));
     assert!(cart.len() > 2);
     assert_eq!(take(&client, &cart).await.len(), cart.len());
     for waiter in &cart {
-        assert_eq!(client.release(waiter, None, false).await.unwrap(), ReleaseReply::Released);
+        assert_eq!(
+            client.release(Release::new(waiter, None, false)).await.unwrap(),
+            ReleaseReply::Released
+        );
     }
 }
 

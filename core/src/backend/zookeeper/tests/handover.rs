@@ -8,7 +8,7 @@ use crate::protocol::messages::{NO_LIMIT, ReleaseReply};
 /// Gives the lock to a waiter of `backend` that had to queue, so that its release has a marker.
 async fn hold_after_a_wait(fixture: &Fixture, backend: &ZooKeeper) -> (Arc<LockRequest>, Token) {
     let (first, holder) = (fixture.create_foreign_node("lock-").await, waiter(TTL));
-    expect_queued(backend.acquire(&holder, AcquireMode::Enqueue).await.unwrap());
+    expect_queued(backend.acquire_one(&holder, AcquireMode::Enqueue).await.unwrap());
     fixture.raw.delete(&first, None).await.unwrap();
     let token = expect_granted(end_of_wait(backend, &holder).await);
     (holder, token)
@@ -17,7 +17,7 @@ async fn hold_after_a_wait(fixture: &Fixture, backend: &ZooKeeper) -> (Arc<LockR
 async fn end_of_wait(backend: &ZooKeeper, waiter: &Arc<LockRequest>) -> AcquireReply {
     let end = async {
         loop {
-            match backend.acquire(waiter, AcquireMode::Poll).await.unwrap() {
+            match backend.acquire_one(waiter, AcquireMode::Poll).await.unwrap() {
                 AcquireReply::Queued(_) => tokio::time::sleep(ms(2)).await,
                 reply => break reply,
             }
@@ -57,7 +57,7 @@ async fn g4_each_waiter_of_a_queue_enters_without_a_request() {
         for limit in [1, 1, NO_LIMIT, NO_LIMIT] {
             queue.push(fixture.add_watching_waiter(limit).await);
         }
-        other.release(&holder, None, false).await.unwrap();
+        other.release(Release::new(&holder, None, false)).await.unwrap();
         for (index, waiter) in queue.iter().enumerate() {
             let previous = std::mem::replace(&mut token, fixture.poll_until_granted(waiter).await);
             assert!(previous < token);
@@ -130,7 +130,7 @@ async fn g1_after_a_late_or_lost_event_a_waiter_enters_exactly_if_it_has_a_node(
             if is_deleted {
                 fixture.delete_node_of(&waiting).await;
             }
-            other.release(&holder, None, false).await.unwrap();
+            other.release(Release::new(&holder, None, false)).await.unwrap();
             if action == Action::Hold {
                 fixture.proxy.wait_until_holding().await;
                 fixture.proxy.resume();
@@ -153,7 +153,7 @@ async fn g1_a_waiter_that_is_deleted_before_its_watches_takes_no_handover() {
     fixture.delete_node_of(&waiting).await;
     fixture.proxy.resume();
     fixture.wait_for_watches(3).await;
-    other.release(&holder, None, false).await.unwrap();
+    other.release(Release::new(&holder, None, false)).await.unwrap();
     assert_eq!(end_of_wait(&fixture.zookeeper, &waiting).await, AcquireReply::Gone);
 }
 
@@ -166,13 +166,13 @@ async fn g1_a_repeated_release_hands_the_lock_over_once() {
         let (holder, _) = hold_after_a_wait(&fixture, &fixture.zookeeper).await;
         let [next, last] = [waiter(TTL), waiter(TTL)];
         for waiter in [&next, &last] {
-            expect_queued(other.acquire(waiter, AcquireMode::Enqueue).await.unwrap());
+            expect_queued(other.acquire_one(waiter, AcquireMode::Enqueue).await.unwrap());
         }
         fixture.proxy.once(lost, Action::Close);
         assert_eq!(fixture.release(&holder).await, ReleaseReply::Released);
         expect_granted(end_of_wait(&other, &next).await);
         assert_eq!(fixture.nodes().await.len(), 2);
-        expect_queued(other.acquire(&last, AcquireMode::Poll).await.unwrap());
+        expect_queued(other.acquire_one(&last, AcquireMode::Poll).await.unwrap());
     }
 }
 

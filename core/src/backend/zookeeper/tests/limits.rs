@@ -85,7 +85,7 @@ async fn g4_a_semaphore_watches_each_node_once() {
     let mut before = Vec::new();
     for _ in 0..6 {
         let waiter = waiter_with_limit(3, TTL);
-        expect_soon("a reply", other.acquire(&waiter, AcquireMode::Enqueue)).await.unwrap();
+        expect_soon("a reply", other.acquire_one(&waiter, AcquireMode::Enqueue)).await.unwrap();
         before.push(waiter);
     }
     let last = fixture.queue_limited(3).await;
@@ -97,9 +97,11 @@ async fn g4_a_semaphore_watches_each_node_once() {
             std::future::ready(watched == expected)
         })
         .await;
-        expect_soon("a release", other.release(&before[leaving], None, false)).await.unwrap();
+        expect_soon("a release", other.release(Release::new(&before[leaving], None, false)))
+            .await
+            .unwrap();
     }
-    expect_soon("a release", other.release(&before[0], None, false)).await.unwrap();
+    expect_soon("a release", other.release(Release::new(&before[0], None, false))).await.unwrap();
     fixture.poll_until_granted(&last).await;
 }
 
@@ -119,7 +121,7 @@ async fn g6_inspect_shows_all_holders_and_a_forced_release_ends_them() {
         expected.map(|((holder, token), limit)| (holder.owner.to_string(), *token, limit));
     assert_eq!(shown, expected);
     assert_eq!(info.queue.len(), 2);
-    assert!(expect_soon("a reply", fixture.zookeeper.force_release(&name)).await.unwrap());
+    assert!(expect_soon("a reply", fixture.zookeeper.force_release(&name, None)).await.unwrap());
     fixture.poll_until_granted(&waiting[0]).await;
     expect_queued(fixture.poll(&waiting[1]).await);
     for (holder, _) in &holders {

@@ -53,7 +53,7 @@ async fn g7_a_cancelled_create_whose_reply_is_lost_leaves_no_node() {
         let waiter = waiter(TTL);
         drop(fixture.acquire(&waiter, AcquireMode::Enqueue));
         fixture.proxy.wait_until_holding().await;
-        let release = fixture.zookeeper.release(&waiter, None, true);
+        let release = fixture.zookeeper.release(Release::new(&waiter, None, true));
         fixture.proxy.close_connections();
         expect_soon("the withdrawal", release).await.unwrap();
         assert!(fixture.nodes().await.is_empty(), "{layout}");

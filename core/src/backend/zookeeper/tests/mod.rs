@@ -14,13 +14,13 @@ use zookeeper_client as zk;
 use super::ZooKeeper;
 use super::heartbeat::Heartbeat;
 use crate::backend::testing::{self, HANG_TIMEOUT, expect_queued, expect_soon, ms, wait_until};
-use crate::backend::{Backend, ReplyFuture};
+use crate::backend::{AcquireOne, Backend, ReplyFuture};
 use crate::config::settings::{BackendKind, Settings};
 use crate::config::url::BackendUrl;
 use crate::leases::registry::Registry;
 use crate::name::Name;
 use crate::options::ClientOptions;
-use crate::protocol::messages::{AcquireMode, AcquireReply, LockRequest};
+use crate::protocol::messages::{AcquireMode, AcquireReply, LockRequest, Release};
 use crate::protocol::owner::OwnerId;
 use crate::protocol::timing::Validity;
 use crate::token::Token;
@@ -120,7 +120,7 @@ impl Fixture {
     }
 
     fn acquire(&self, waiter: &Arc<LockRequest>, mode: AcquireMode) -> ReplyFuture<AcquireReply> {
-        self.zookeeper.acquire(waiter, mode)
+        self.zookeeper.acquire_one(waiter, mode)
     }
 
     async fn enqueue(&self, waiter: &Arc<LockRequest>) -> AcquireReply {
@@ -177,7 +177,9 @@ impl Fixture {
     }
 
     async fn release(&self, waiter: &Arc<LockRequest>) -> crate::protocol::messages::ReleaseReply {
-        expect_soon("a release", self.zookeeper.release(waiter, None, false)).await.unwrap()
+        expect_soon("a release", self.zookeeper.release(Release::new(waiter, None, false)))
+            .await
+            .unwrap()
     }
 }
 
@@ -230,8 +232,8 @@ async fn hold_all(
     let mut rest = waiters.as_slice();
     while let [first, next @ ..] = rest {
         let names = Vec::from_iter(next.iter().map(|waiter| waiter.name.clone()));
-        let followers = &next[..backend.max_followers(first, &names)];
-        let reply = backend.acquire_with_followers(first, AcquireMode::Try, followers);
+        let followers = &next[..backend.inner.max_followers(first, &names)];
+        let reply = backend.acquire(first, AcquireMode::Try, followers);
         let (reply, grants) = expect_soon("a reply", reply).await.unwrap();
         expect_granted(reply);
         rest = &next[grants.len()..];
@@ -240,7 +242,7 @@ async fn hold_all(
 }
 
 async fn release_all(backend: &ZooKeeper, waiters: &[Arc<LockRequest>]) {
-    let releases = waiters.iter().map(|waiter| backend.release(waiter, None, false));
+    let releases = waiters.iter().map(|waiter| backend.release(Release::new(waiter, None, false)));
     expect_soon("the releases", futures_util::future::try_join_all(releases)).await.unwrap();
 }
 

@@ -59,7 +59,7 @@ async fn g1_a_repeated_release_keeps_the_node_of_the_successor() {
         Frame::Reply(Op::Delete) | Frame::Request(Op::Connect) => Action::Close,
         _ => Action::Pass,
     });
-    let release = fixture.zookeeper.release(&holder, None, false);
+    let release = fixture.zookeeper.release(Release::new(&holder, None, false));
     wait_until("the first delete", || async { fixture.nodes().await.len() == 1 }).await;
     replace_directory(&fixture, &path).await;
     fixture.proxy.clear_rule();

@@ -40,6 +40,6 @@ async fn g7_a_release_completes_even_if_its_future_is_dropped() {
     let fixture = Fixture::new().await;
     let (waiter, _) = fixture.hold(TTL).await;
     fixture.proxy.once(Frame::Request(Op::Delete), Action::Close);
-    drop(fixture.zookeeper.release(&waiter, None, false));
+    drop(fixture.zookeeper.release(Release::new(&waiter, None, false)));
     wait_until("the release", || async { fixture.nodes().await.is_empty() }).await;
 }

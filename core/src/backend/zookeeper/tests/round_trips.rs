@@ -111,17 +111,17 @@ async fn g4_inspect_and_list_save_a_request_unless_a_node_has_joined() {
     fixture.release(&fixture.hold(TTL).await.0).await;
     let (first, second) = (waiter(TTL), waiter(TTL));
     let (two, three) = ([Op::Sync, Op::MultiRead], [Op::Sync, Op::MultiRead, Op::MultiRead]);
-    other.acquire(&first, AcquireMode::Enqueue).await.unwrap();
+    other.acquire_one(&first, AcquireMode::Enqueue).await.unwrap();
     requests();
     assert_eq!(inspect(&[&first]).await, three);
     assert_eq!(inspect(&[&first]).await, two);
-    other.acquire(&second, AcquireMode::Enqueue).await.unwrap();
+    other.acquire_one(&second, AcquireMode::Enqueue).await.unwrap();
     assert_eq!(inspect(&[&first, &second]).await, three);
-    other.release(&first, None, false).await.unwrap();
+    other.release(Release::new(&first, None, false)).await.unwrap();
     assert_eq!(inspect(&[&second]).await, two);
     let listed = fixture.zookeeper.list().await.unwrap();
     assert_eq!(listed[0].owner, Some(second.owner.to_string()));
     assert_eq!(requests(), [Op::Sync, Op::List, Op::MultiRead]);
-    other.release(&second, None, false).await.unwrap();
+    other.release(Release::new(&second, None, false)).await.unwrap();
     assert_eq!(inspect(&[]).await, two);
 }

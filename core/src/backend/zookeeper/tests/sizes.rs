@@ -42,7 +42,7 @@ async fn no_session_and_no_request_is_too_large() {
     let mut waiters = hold_all(&backend, long_names(200)).await;
     for name in long_names(350).skip(200) {
         waiters.push(waiter_for(&name));
-        let reply = backend.acquire(waiters.last().unwrap(), AcquireMode::Try);
+        let reply = backend.acquire_one(waiters.last().unwrap(), AcquireMode::Try);
         expect_granted(expect_soon("a reply", reply).await.unwrap());
     }
     let renewals = waiters.iter().map(|it| Renewal::new(it.clone(), Token::new(1).unwrap()));
@@ -74,7 +74,7 @@ async fn a_server_restarts_after_a_client_has_ended_with_megabytes_of_names_slow
         .await;
     block_in_place(|| server.restart_with(""));
     let backend = connect(&server.url()).await;
-    expect_granted(backend.acquire(&waiters[0], AcquireMode::Try).await.unwrap());
+    expect_granted(backend.acquire_one(&waiters[0], AcquireMode::Try).await.unwrap());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -10,10 +10,10 @@ async fn g4_a_waiter_behind_a_holder_that_was_alone_sends_one_request() {
     let fixture = Fixture::new().await;
     let other = fixture.other_client().await;
     let holder = waiter(TTL);
-    expect_granted(other.acquire(&holder, AcquireMode::Enqueue).await.unwrap());
+    expect_granted(other.acquire_one(&holder, AcquireMode::Enqueue).await.unwrap());
     let waiting = fixture.add_waiter(TTL).await;
     fixture.wait_for_watches(3).await;
-    other.release(&holder, None, false).await.unwrap();
+    other.release(Release::new(&holder, None, false)).await.unwrap();
     fixture.poll_until_granted(&waiting).await;
     assert_eq!(fixture.proxy.take_requests(), [Op::List]);
 }
