@@ -35,7 +35,7 @@ impl MemoryBackend {
         prefix: &str,
         events: &Arc<dyn EventSink>,
     ) -> Result<Self> {
-        let name = url.without_scheme();
+        let name = url.server() + &url.backend_query();
         let namespace = if name.is_empty() {
             Arc::default()
         } else if name.contains(['/', '?']) {

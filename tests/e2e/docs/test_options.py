@@ -132,7 +132,7 @@ def test_options_in_urls() -> None:
 
 def test_schemes() -> None:
     arms = re.findall(
-        r'((?:\|? *"[a-z+-]+"\s*)+)=> Ok\(BackendKind::', code("core/src/config/url.rs")
+        r'((?:\|? *"[a-z+-]+"\s*)+)=> Ok\(BackendKind::', code("core/src/config/url/mod.rs")
     )
     known = {scheme for arm in arms for scheme in re.findall(r'"([a-z+-]+)"', arm)}
     assert len(known) >= 8

@@ -111,7 +111,9 @@ fn directory_from_url(url: &BackendUrl) -> Result<String> {
     let invalid = |reason: &str| {
         Error::invalid(format!("the file URL {reason}; expected {}", system::URL_FORM))
     };
-    let path = url.without_scheme().strip_prefix("//").and_then(system::absolute_path);
+    let rest = url.server() + &url.backend_query();
+    let path = rest.strip_prefix("//").filter(|_| url.written_login.is_empty());
+    let path = path.and_then(system::absolute_path);
     let path = path.ok_or_else(|| invalid("names a host, or its path isn't absolute"))?;
     if path.contains(['?', '#']) {
         return Err(invalid("has unsupported options"));

@@ -24,42 +24,33 @@ pub(super) struct Address {
 impl Address {
     /// Parses the URL. Errors never quote the URL, because it may contain a password.
     pub(super) fn parse(target: &BackendUrl, has_password_file: bool) -> Result<Self> {
-        let rest = target.without_scheme();
-        let rest = rest.strip_prefix("//").ok_or_else(|| invalid_url("// is missing"))?;
-        let asks_for_sasl = rest.ends_with("?auth=sasl");
-        let rest = rest.trim_end_matches("?auth=sasl");
+        target.host_list.as_ref().ok_or_else(|| invalid_url("// is missing"))?;
+        let asks_for_sasl = target.parameters == ["auth=sasl"];
         if let Some((name, _)) = target.options().find(|(name, _)| name != "auth") {
             let parameter = target.describe_parameter(&name);
             return Err(invalid_url(&format!("fencelock doesn't support {parameter}")));
         }
-        if rest.contains("?auth=") {
+        if !asks_for_sasl && target.backend_query().starts_with("?auth=") {
             let message = "fencelock supports only auth=sasl (DIGEST-MD5) in a ZooKeeper URL";
             return Err(Error::new(ErrorKind::Unsupported, message));
         }
-        if rest.contains(['?', '#']) {
+        if !asks_for_sasl && !target.parameters.is_empty() || target.server().contains('#') {
             return Err(invalid_url("it has unknown options after ? or #"));
         }
-        let (authority, path) = match rest.find('/') {
-            Some(slash) => rest.split_at(slash),
-            None => (rest, ""),
-        };
-        let (user, hosts) = match authority.rsplit_once('@') {
-            Some((user, hosts)) => (Some(user), hosts),
-            None => (None, authority),
-        };
-        let hosts: Vec<String> = hosts.split(',').map(str::to_owned).collect();
+        let hosts: Vec<String> = target.each_host().map(str::to_owned).collect();
         if !hosts.iter().all(|host| is_valid_host(host)) {
             return Err(invalid_url("a host or port is malformed"));
         }
-        let chroot = percent_decode(path).ok_or_else(|| invalid_url("the chroot has a stray %"))?;
+        let chroot =
+            percent_decode(&target.path).ok_or_else(|| invalid_url("the chroot has a stray %"))?;
         let chroot = chroot.trim_end_matches('/').to_owned();
         if !chroot.is_empty() {
             check_path(&chroot).map_err(|error| invalid_url(&format!("the chroot {error}")))?;
         }
+        let user = parse_login(target, has_password_file)?;
         if user.is_none() && (asks_for_sasl || has_password_file) {
             return Err(invalid_url("it names no user, which auth=sasl and password_file need"));
         }
-        let user = user.map(|user| parse_credentials(user, has_password_file)).transpose()?;
         Ok(Address { hosts, chroot, user, asks_for_sasl })
     }
 }
@@ -70,15 +61,18 @@ impl std::fmt::Debug for Address {
     }
 }
 
-fn parse_credentials(user: &str, has_password_file: bool) -> Result<(String, String)> {
-    let parts = user.split_once(':').or(has_password_file.then_some((user, "")));
-    let (name, password) =
-        parts.ok_or_else(|| invalid_url("it has a user name without a password"))?;
-    match (percent_decode(name), percent_decode(password)) {
-        (Some(name), Some(password)) if !name.is_empty() && !name.contains(':') => {
-            Ok((name, password))
-        }
-        _ => Err(invalid_url("the user name is empty or has a colon, or there is a stray %")),
+fn parse_login(target: &BackendUrl, has_password_file: bool) -> Result<Option<(String, String)>> {
+    let (given, written) = (&target.given_login, &target.written_login);
+    let choose = |given: &Option<String>, written: &Option<String>| {
+        given.clone().map(Some).or_else(|| written.as_deref().map(percent_decode))
+    };
+    let Some(name) = choose(&given.user, &written.user) else { return Ok(None) };
+    let password = choose(&given.password, &written.password)
+        .or_else(|| has_password_file.then(|| Some(String::new())))
+        .ok_or_else(|| invalid_url("it has a user name without a password"))?;
+    match name.filter(|name| !name.is_empty() && !name.contains(':')).zip(password) {
+        None => Err(invalid_url("the user name is empty or has a colon, or there is a stray %")),
+        login => Ok(login),
     }
 }
 

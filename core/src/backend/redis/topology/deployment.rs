@@ -112,9 +112,8 @@ pub(crate) enum DeploymentKind {
 impl Deployment {
     /// Parses the URL. Errors never show a part of the URL, because it may hold a password.
     pub(crate) fn parse(target: &BackendUrl, client: &Settings) -> Result<Self> {
-        let scheme = target.scheme.as_str();
-        let tls = scheme.starts_with("rediss");
-        if tls && target.url.contains('#') {
+        let tls = target.scheme.starts_with("rediss");
+        if tls && (target.server() + &target.backend_query()).contains('#') {
             return Err(invalid_url_error(
                 "it ends in #…, but only ssl_cert_reqs=none turns the certificate check off",
             ));
@@ -128,37 +127,19 @@ impl Deployment {
                 target.describe_parameter(&name)
             )));
         }
-        let rest = target.without_scheme();
-        let (kind, addresses, info) = match scheme {
-            "redis" | "rediss" => parse_single_server_url(&format!("redis:{rest}"))?,
-            "redis-cluster" | "rediss-cluster" => {
-                let parts = MultiHostUrl::parse(rest)?;
-                let (addresses, info) = parts.parse_servers(REDIS_PORT, parts.tail)?;
-                (DeploymentKind::Cluster, addresses, info)
-            }
-            "redis-sentinel" | "rediss-sentinel" => {
-                let parts = MultiHostUrl::parse(rest)?;
-                let (service, tail) = split_off_service_name(parts.tail)?;
-                let (addresses, info) = parts.parse_servers(SENTINEL_PORT, &tail)?;
-                (DeploymentKind::Sentinel(service), addresses, info)
-            }
-            "redis-quorum" | "rediss-quorum" => {
-                let parts = MultiHostUrl::parse(rest)?;
-                let (addresses, info) = parts.parse_servers(REDIS_PORT, parts.tail)?;
-                if !matches!(addresses.len(), 3 | 5) {
-                    return Err(invalid_url_error(&format!(
-                        "it names {} servers; a quorum has 3 or 5",
-                        addresses.len()
-                    )));
-                }
-                if (1..addresses.len()).any(|n| addresses[..n].contains(&addresses[n])) {
-                    return Err(invalid_url_error("it names a server twice"));
-                }
-                (DeploymentKind::Quorum, addresses, info)
-            }
-            _ => parse_unix_url(target)?,
-        };
-        let settings = apply_query_options(info.redis_settings().clone(), target)?;
+        let (kind, servers) = parse_servers(target)?;
+        let addresses = Vec::from_iter(servers.iter().map(|server| server.addr().clone()));
+        if kind == DeploymentKind::Quorum {
+            check_quorum(&addresses)?;
+        }
+        let (mut settings, login) = (servers[0].redis_settings().clone(), target.login());
+        if let Some(user) = login.user {
+            settings = settings.set_username(user);
+        }
+        if let Some(password) = login.password {
+            settings = settings.set_password(password);
+        }
+        let settings = apply_query_options(settings, target)?;
         if settings.db() < 0 {
             return Err(invalid_url_error("the database number is negative"));
         }
@@ -269,31 +250,6 @@ fn apply_query_options(
     Ok(settings)
 }
 
-fn parse_single_server_url(
-    url: &str,
-) -> Result<(DeploymentKind, Vec<ConnectionAddr>, ConnectionInfo)> {
-    let info = parse_with_driver(url)?;
-    Ok((DeploymentKind::Single, vec![info.addr().clone()], info))
-}
-
-/// Parses `unix://[user:password@]/path` as redis-py does. The driver rejects such credentials.
-fn parse_unix_url(
-    target: &BackendUrl,
-) -> Result<(DeploymentKind, Vec<ConnectionAddr>, ConnectionInfo)> {
-    let Some((login, rest)) = target.split_login() else {
-        return parse_single_server_url(&target.url);
-    };
-    let (kind, addresses, info) = parse_single_server_url(&format!("unix://{rest}"))?;
-    let mut settings = info.redis_settings().clone();
-    if let Some(user) = login.user {
-        settings = settings.set_username(percent_decode(&user)?);
-    }
-    if let Some(password) = login.password {
-        settings = settings.set_password(percent_decode(&password)?);
-    }
-    Ok((kind, addresses, info.set_redis_settings(settings)))
-}
-
 /// Parses a single-server URL with the `redis` crate.
 fn parse_with_driver(url: &str) -> Result<ConnectionInfo> {
     url.into_connection_info().map_err(|error| {
@@ -303,61 +259,50 @@ fn parse_with_driver(url: &str) -> Result<ConnectionInfo> {
     })
 }
 
-/// The parts of `//[user:password@]host[:port],host[:port]/tail?query`.
-struct MultiHostUrl<'a> {
-    /// The credentials including the trailing `@`, or an empty string.
-    user: &'a str,
-    hosts: &'a str,
-    /// Path and query.
-    tail: &'a str,
-}
-
-impl<'a> MultiHostUrl<'a> {
-    fn parse(rest: &'a str) -> Result<Self> {
-        let rest = rest.strip_prefix("//").ok_or_else(|| invalid_url_error("// is missing"))?;
-        let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
-        let (authority, tail) = rest.split_at(end);
-        let at = authority.rfind('@').map_or(0, |at| at + 1);
-        let (user, hosts) = authority.split_at(at);
-        Ok(MultiHostUrl { user, hosts, tail })
-    }
-
-    /// Returns the addresses, and the driver's settings from the credentials and `tail`.
-    fn parse_servers(
-        &self,
-        default_port: u16,
-        tail: &str,
-    ) -> Result<(Vec<ConnectionAddr>, ConnectionInfo)> {
-        let mut addresses = Vec::new();
-        let mut first = None;
-        for host in self.hosts.split(',') {
-            if host.is_empty() {
-                return Err(invalid_url_error("a host is empty"));
-            }
-            // Colons between brackets belong to an IPv6 address.
-            let port = host.rsplit(']').next().and_then(|rest| rest.split_once(':'));
-            let has_port = port.is_some_and(|(_, port)| !port.is_empty());
-            let port = if has_port { String::new() } else { format!(":{default_port}") };
-            let info = parse_with_driver(&format!("redis://{}{host}{port}{tail}", self.user))?;
-            addresses.push(info.addr().clone());
-            first.get_or_insert(info);
+/// Returns the kind of deployment, and at least one server with the driver's settings.
+fn parse_servers(target: &BackendUrl) -> Result<(DeploymentKind, Vec<ConnectionInfo>)> {
+    let (mut path, query) = (target.path.as_str(), target.backend_query());
+    let (kind, default_port) = match target.scheme.rsplit('-').next() {
+        Some("cluster") => (DeploymentKind::Cluster, REDIS_PORT),
+        Some("quorum") => (DeploymentKind::Quorum, REDIS_PORT),
+        Some("sentinel") => {
+            let rest = path.get(1..).unwrap_or_default();
+            let (service, database) = rest.split_at(rest.find(['/', '#']).unwrap_or(rest.len()));
+            path = database;
+            (DeploymentKind::Sentinel(percent_decode(service)?), SENTINEL_PORT)
         }
-        let first = first.ok_or_else(|| invalid_url_error("it names no host"))?;
-        Ok((addresses, first))
-    }
-}
-
-/// Splits `/service[/database][?query]` into the service name and the remaining
-/// `/[database][?query]`.
-fn split_off_service_name(tail: &str) -> Result<(String, String)> {
-    let (path, query) = tail.split_at(tail.find(['?', '#']).unwrap_or(tail.len()));
-    let path = path.strip_prefix('/').unwrap_or_default();
-    let (service, database) = path.split_once('/').unwrap_or((path, ""));
-    let service = percent_decode(service)?;
-    if service.is_empty() {
+        _ => {
+            let scheme = target.scheme.replace("rediss", "redis");
+            let server = parse_with_driver(&format!("{scheme}:{}{query}", target.server()))?;
+            return Ok((DeploymentKind::Single, vec![server]));
+        }
+    };
+    target.host_list.as_ref().ok_or_else(|| invalid_url_error("// is missing"))?;
+    if kind == DeploymentKind::Sentinel(String::new()) {
         return Err(invalid_url_error("the service name is missing"));
     }
-    Ok((service, format!("/{database}{query}")))
+    let parse_host = |host: &str| {
+        if host.is_empty() {
+            return Err(invalid_url_error("a host is empty"));
+        }
+        // Colons between brackets belong to an IPv6 address.
+        let port = host.rsplit(']').next().and_then(|rest| rest.split_once(':'));
+        let has_port = port.is_some_and(|(_, port)| !port.is_empty());
+        let port = if has_port { String::new() } else { format!(":{default_port}") };
+        parse_with_driver(&format!("redis://{host}{port}{path}{query}"))
+    };
+    Ok((kind, target.hosts().split(',').map(parse_host).collect::<Result<_>>()?))
+}
+
+fn check_quorum(addresses: &[ConnectionAddr]) -> Result<()> {
+    let count = addresses.len();
+    if !matches!(count, 3 | 5) {
+        return Err(invalid_url_error(&format!("it names {count} servers; a quorum has 3 or 5")));
+    }
+    if (1..count).any(|n| addresses[..n].contains(&addresses[n])) {
+        return Err(invalid_url_error("it names a server twice"));
+    }
+    Ok(())
 }
 
 #[cfg(test)]
