@@ -24,7 +24,7 @@ const READ_DELAY: Duration = Duration::from_millis(5);
 
 /// The watched leases of one client.
 #[derive(Default)]
-pub(super) struct WatchList {
+pub(crate) struct WatchList {
     state: Mutex<State>,
     changed: Notify,
 }
@@ -70,7 +70,7 @@ impl Drop for Listed {
 
 impl WatchList {
     /// Adds a lease and schedules a read of it alone, because the server may already have dropped it.
-    pub(super) fn add(self: &Arc<Self>, lease: Renewal) -> Watch {
+    pub(crate) fn add(self: &Arc<Self>, lease: Renewal) -> Watch {
         let (name, owner, now) = (lease.waiter.name.clone(), lease.waiter.owner, Instant::now());
         let mut state = self.state.lock();
         let watched = state.names.entry(name.clone()).or_insert_with(|| WatchedName {
@@ -88,33 +88,33 @@ impl WatchList {
     }
 
     /// Schedules a read of this name, if it is watched.
-    pub(super) fn mark_changed(&self, name: &Name) {
+    pub(crate) fn mark_changed(&self, name: &Name) {
         self.state.lock().schedule_read(name, Instant::now());
         self.changed.notify_one();
     }
 
-    pub(super) fn names(&self) -> Vec<Name> {
+    pub(crate) fn names(&self) -> Vec<Name> {
         self.state.lock().names.keys().cloned().collect()
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.state.lock().names.is_empty()
     }
 
     #[cfg(feature = "redis")]
-    pub(super) fn contains(&self, name: &Name) -> bool {
+    pub(crate) fn contains(&self, name: &Name) -> bool {
         self.state.lock().names.contains_key(name)
     }
 
     /// Returns the watched leases of a name.
     #[cfg(feature = "mongodb")]
-    pub(super) fn leases(&self, name: &Name) -> Vec<Renewal> {
+    pub(crate) fn leases(&self, name: &Name) -> Vec<Renewal> {
         let state = self.state.lock();
         state.names.get(name).into_iter().flat_map(|it| it.leases.values().cloned()).collect()
     }
 
     /// Returns the leases that a read of this name must cover, and true if it has no others.
-    pub(super) fn take_unread(&self, name: &Name) -> (Vec<Renewal>, bool) {
+    pub(crate) fn take_unread(&self, name: &Name) -> (Vec<Renewal>, bool) {
         let mut state = self.state.lock();
         let Some(watched) = state.names.get_mut(name) else { return (Vec::new(), true) };
         let unread = std::mem::take(&mut watched.unread);
@@ -123,7 +123,7 @@ impl WatchList {
     }
 
     /// Waits for the next names to read. Only one task may wait.
-    pub(super) async fn next_reads(&self) -> Vec<Name> {
+    pub(crate) async fn next_reads(&self) -> Vec<Name> {
         loop {
             let first = self.state.lock().time_to_next_read(Instant::now());
             match first {

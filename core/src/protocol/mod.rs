@@ -4,6 +4,7 @@ pub(crate) mod contact;
 pub(crate) mod detached;
 pub(crate) mod instant;
 pub(crate) mod lease;
+pub(crate) mod link;
 pub(crate) mod local_queue;
 pub(crate) mod loss;
 pub(crate) mod messages;

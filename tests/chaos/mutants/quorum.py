@@ -1,6 +1,6 @@
 """Mutants of the quorum's scripts. Each has a name, then triples of file, old text and new text."""
 
-LUA = "core/src/backend/redis/quorum/lua/"
+LUA = "core/src/backend/redis/script/lua/quorum/"
 COMMON, SERVICE, STATUS = LUA + "common.lua", LUA + "service.lua", LUA + "status.lua"
 VOTE, RENEW, RELEASE = LUA + "vote.lua", LUA + "renew.lua", LUA + "release.lua"
 

@@ -1,6 +1,6 @@
 """Mutants of Redis's scripts. Each has a name, then triples of file, old text and new text."""
 
-LUA = "core/src/backend/redis/lua/"
+LUA = "core/src/backend/redis/script/lua/"
 BUSY, SHARED = LUA + "acquire_busy.lua", LUA + "acquire_shared.lua"
 RELEASE_SHARED = LUA + "release_shared.lua"
 

@@ -5,10 +5,9 @@ Each has a name, then triples of file, old text and new text.
 
 CORE = "core/src/"
 REDIS = CORE + "backend/redis/"
-LUA = REDIS + "lua/"
-VIEW = REDIS + "topology/sentinel_view.rs"
-QUORUM = REDIS + "quorum/"
-SERVICE = QUORUM + "lua/service.lua"
+LUA = REDIS + "script/lua/"
+VIEW = REDIS + "sentinel/view.rs"
+SERVICE = LUA + "quorum/service.lua"
 
 MUTANTS = [
     ("simulated: the watchdog never retries a renewal", CORE + "protocol/lease.rs",
@@ -37,17 +36,17 @@ MUTANTS = [
            "if confirmations.delegate_release()", "if false"),
     ("simulated: a grant that a failover has undone counts as released", CORE + "leases/release.rs",
            "load(Ordering::Relaxed) > 1", "load(Ordering::Relaxed) > 0"),
-    ("simulated: `replicas=auto` never waits", REDIS + "replication.rs",
+    ("simulated: `replicas=auto` never waits", REDIS + "node/proof.rs",
            "if report.acknowledged == 0 ||", "if true ||"),
-    ("simulated: a grant counts after one `WAIT`, acknowledged or not", REDIS + "replication.rs",
+    ("simulated: a grant counts after one `WAIT`, acknowledged or not", REDIS + "node/proof.rs",
            "while report.acknowledged < offset {", "while report.acknowledged < offset && waits == 0 {"),
-    ("simulated: under Sentinel, a grant doesn't wait for a replica by default", REDIS + "replica_mode.rs",
+    ("simulated: under Sentinel, a grant doesn't wait for a replica by default", REDIS + "node/replica_mode.rs",
            "if has_failovers {", "if has_failovers && false {"),
     ("simulated: a primary that has just lost a replica isn't in doubt", CORE + "protocol/replicas.rs",
            "_ if self.doubt_since.is_some() =>", "_ if false =>"),
     ("simulated: a release on a primary in doubt isn't repeated", REDIS + "lease.rs",
-           "spawn(self.clone().release_again(call, slot))", "spawn(async {})"),
-    ("simulated: a client only knows the sentinels of its URL", REDIS + "topology/sentinel.rs",
+           "spawn(self.clone().release_again(call))", "spawn(async {})"),
+    ("simulated: a client only knows the sentinels of its URL", REDIS + "sentinel/mod.rs",
            "if !state.is_closed {", "if false {"),
     ("simulated: an unheard sentinel counts as calm", VIEW,
            "view.misses_no_peer(&heard, self.listed)", "(true || view.misses_no_peer(&heard, self.listed))"),
@@ -65,8 +64,8 @@ MUTANTS = [
            "if lists_old_replicas {", "if lists_old_replicas && false {"),
     ("simulated: a stale sentinel outvotes the others", VIEW,
            "it.is_in_touch && epoch.is_some()", "epoch.is_some()"),
-    ("simulated: a reply of a replaced primary counts", REDIS + "transport/manager.rs",
-           "let cause = tokio::select! {", "if true { return replies.await; }\n        let cause = tokio::select! {"),
+    ("simulated: a reply of a replaced primary counts", REDIS + "node/mod.rs",
+           "let both = Box::pin(", "if true { return replies.await; }\n        let both = Box::pin("),
     ("simulated: an exit doesn't wait for a failover", CORE + "leases/close.rs",
            "CloseMode::AtExit => self.settle_at_exit()", "CloseMode::AtExit if false => self.settle_at_exit()"),
     ("simulated: after a restart, a holder only asks at its next renewal", CORE + "protocol/lease.rs",
@@ -75,13 +74,13 @@ MUTANTS = [
            "if has_tombstone or", "if true or"),
     ("simulated: a new run has no grace period", CORE + "protocol/runs.rs",
            "Duration::from_millis(1500)", "Duration::ZERO"),
-    ("simulated: a new process ignores the grace period", REDIS + "runs.rs",
+    ("simulated: a new process ignores the grace period", REDIS + "node/run.rs",
            "Run::new(number, grace, answer.age, now)\n", "Run::new(number, grace, answer.age.max(Duration::MAX), now)\n"),
     ("simulated: a restored key isn't renewed", CORE + "protocol/lease.rs",
            "&& self.outlasts_loss,", "&& self.outlasts_loss && false,"),
-    ("simulated: a silent connection isn't replaced", REDIS + "probes.rs",
-           "self.replace(Some(&connection), patience) => None,", "std::future::pending() => None,"),
-    ("simulated: a proxy's reply to `PING` counts as the server's", REDIS + "probes.rs",
+    ("simulated: a silent connection isn't replaced", REDIS + "node/probes.rs",
+           "self.replace(Some(&session), patience) => None,", "std::future::pending() => None,"),
+    ("simulated: a proxy's reply to `PING` counts as the server's", REDIS + "node/probes.rs",
            "Some(known) = &primary.answer else", "Some(known) = primary.answer.as_ref().filter(|_| false) else"),
     ("simulated: a grant doesn't check the server's id", LUA + "check_id.lua",
            "if refusal() then", "if false then"),
@@ -95,7 +94,7 @@ MUTANTS = [
            "local has_successor = limit == 1", "local has_successor = not late_grace and limit == 1"),
     ("simulated: a flush brings back a lease outside a block", CORE + "protocol/lease.rs",
            "Event::Flushed if self.is_in_block", "Event::Flushed if true"),
-    ("simulated: a connect that hangs holds up the next one", REDIS + "probes.rs",
+    ("simulated: a connect that hangs holds up the next one", REDIS + "node/probes.rs",
            "self.replace(None, patience) => return None,", "std::future::pending() => return None,"),
     ("simulated: a grace period begins before the promotion", LUA + "run.lua",
            "if string.find(rejection, 'READONLY') then", "if false then",
@@ -108,7 +107,7 @@ MUTANTS = [
     ("simulated: a restore ignores the tombstone of a forced release", LUA + "restore.lua",
            "if has_tombstone or", "if"),
     ("simulated: a cooldown isn't restored", REDIS + "lease.rs",
-           "if !is_stored || lease.ttl > self.runs.grace {", "if false && lease.ttl > self.runs.grace {"),
+           "if !is_stored || lease.ttl > self.context.runs.grace {", "if false && lease.ttl > self.context.runs.grace {"),
     ("simulated: a flush counts as a `DEL`", LUA + "renew.lua",
            "and FLUSHED or 0", "and 0 or 0"),
     ("simulated: a server that evicts keeps no deadlines", LUA + "info.lua",

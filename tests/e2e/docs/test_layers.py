@@ -1,22 +1,26 @@
-"""The code of core follows the table of layers in core/ARCHITECTURE.md."""
+"""The code of core follows the tables of layers in core/ARCHITECTURE.md."""
 
 import re
 from pathlib import Path
 
+import pytest
+
 CORE = Path(__file__).parents[3] / "core"
 SRC = CORE / "src"
+# The folder that each table describes, by the title of its section.
+FOLDERS = {"Layers": SRC, "Inside the Redis backend": SRC / "backend" / "redis"}
 
 
-def layers() -> dict[str, int]:
-    """Returns the row of each top-level module in the table. The top row is 0."""
-    section = (CORE / "ARCHITECTURE.md").read_text("utf-8").partition("## Layers")[2]
+def layers(title: str) -> dict[str, int]:
+    """Returns the row of each module in a table. The top row is 0."""
+    section = (CORE / "ARCHITECTURE.md").read_text("utf-8").partition(f"## {title}")[2]
     section = section.partition("\n## ")[0]
     rows = re.findall(r"^\| (`.*?) \|", section, re.MULTILINE)
     return {name: row for row, cell in enumerate(rows) for name in re.findall(r"`(\w+)", cell)}
 
 
-def module_of(path: Path) -> str:
-    return path.relative_to(SRC).parts[0].removesuffix(".rs")
+def module_of(path: Path, folder: Path = SRC) -> str:
+    return path.relative_to(folder).parts[0].removesuffix(".rs")
 
 
 def sources() -> dict[Path, str]:
@@ -33,20 +37,27 @@ def files_with(pattern: str) -> list[Path]:
     return [path for path, code in sources().items() if re.search(pattern, code)]
 
 
-def test_the_table_lists_every_module() -> None:
-    assert set(layers()) == {module_of(path) for path in sources()}
+@pytest.mark.parametrize("title", FOLDERS)
+def test_the_table_lists_every_module(title: str) -> None:
+    folder = FOLDERS[title]
+    modules = {module_of(path, folder) for path in sources() if folder in path.parents}
+    assert set(layers(title)) == modules
 
 
-def test_imports_point_down() -> None:
-    row = layers()
+@pytest.mark.parametrize("title", FOLDERS)
+def test_imports_point_down(title: str) -> None:
+    row, folder = layers(title), FOLDERS[title]
+    root = "::".join(["crate", *folder.relative_to(SRC).parts])
     upward = []
     for path, code in sources().items():
-        # Enough `super::` also lead to the root of the crate.
-        depth = len(path.relative_to(SRC).parts) - (path.name == "mod.rs")
-        for name in re.findall(rf"\b(?:crate::|(?:super::){{{depth}}})(\w+|\{{)", code):
-            # A name that isn't a module is an export of lib.rs, in the top row.
-            if row.get(name, 0) < row[module_of(path)]:
-                upward.append(f"{path.relative_to(SRC)} imports crate::{name}")
+        if folder not in path.parents:
+            continue
+        # Enough `super::` also lead to the root of the folder.
+        depth = len(path.relative_to(folder).parts) - (path.name == "mod.rs")
+        for name in re.findall(rf"\b(?:{root}::|(?:super::){{{depth}}})(\w+|\{{)", code):
+            # A name that isn't a module is an item of the folder's own file, in the top row.
+            if row.get(name, 0) < row[module_of(path, folder)]:
+                upward.append(f"{path.relative_to(SRC)} imports {root}::{name}")
     assert upward == []
 
 

@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
-use super::{MAX_BATCH_SIZE, RedisInner};
+use super::RedisInner;
+use super::node::MAX_BATCH_SIZE;
 use crate::mutex::Mutex;
 use crate::name::Name;
 use crate::protocol::messages::Renewal;
@@ -66,11 +67,15 @@ impl RedisInner {
             let (now, mut by_shard) = (Instant::now(), BTreeMap::<_, Vec<_>>::new());
             for ((end, _), lease) in &*self.cooldowns.remaining(now) {
                 let lease = Renewal { ttl: now.until(*end), ..lease.clone() };
-                by_shard.entry(self.shard(self.slot(&lease.waiter.name))).or_default().push(lease);
+                by_shard
+                    .entry(self.router.shard(self.router.slot(&lease.waiter.name)))
+                    .or_default()
+                    .push(lease);
             }
             let batches = by_shard.values().flat_map(|leases| leases.chunks(MAX_BATCH_SIZE));
             let send = async |batch| {
-                let replies = with_timeout(self.request_timeout, self.restore(batch, true)).await;
+                let replies =
+                    with_timeout(self.context.request_timeout, self.restore(batch, true)).await;
                 replies.is_some_and(|all| {
                     !all.iter().any(|it| it.as_ref().is_err_and(|it| it.is_transient()))
                 })

@@ -10,7 +10,7 @@ use crate::name::Name;
 use crate::protocol::owner::ClientId;
 use crate::runtime::fork::ForkSafeLazy;
 
-pub(super) const SLOT_COUNT: u16 = 16_384;
+pub(crate) const SLOT_COUNT: u16 = 16_384;
 /// The prefix of all helper keys. The `1` is the version of the storage layout.
 const HELPER_KEY_PREFIX: &str = "~fl1:";
 /// The prefix that is reserved for helper keys, in every layout version.
@@ -18,10 +18,10 @@ const RESERVED_PREFIX: &str = "~fl";
 
 /// The user's key prefix, validated. All keys and channel names begin with it.
 #[derive(Clone, Debug)]
-pub(super) struct Prefix(String);
+pub(crate) struct Prefix(String);
 
 impl Prefix {
-    pub(super) fn new(prefix: &str) -> Result<Self> {
+    pub(crate) fn new(prefix: &str) -> Result<Self> {
         let braces = prefix.bytes().filter(|b| matches!(b, b'{' | b'}')).count();
         let hash_tag = braces == 2 && slot_hash_input(prefix.as_bytes()).len() < prefix.len();
         if prefix.contains('\0') || (braces > 0 && !hash_tag) {
@@ -35,16 +35,16 @@ impl Prefix {
         Ok(Prefix(prefix.to_owned()))
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    pub(super) fn lock(&self, name: &Name) -> String {
+    pub(crate) fn lock(&self, name: &Name) -> String {
         [&self.0, name.as_str()].concat()
     }
 
     /// Returns the Redis keys that store the lock with this name.
-    pub(super) fn keys(&self, name: &Name) -> Keys<'_> {
+    pub(crate) fn keys(&self, name: &Name) -> Keys<'_> {
         let lock = self.lock(name);
         let slot = slot(lock.as_bytes());
         Keys {
@@ -57,42 +57,42 @@ impl Prefix {
     }
 
     /// Returns the prefix of all pub/sub channel names. The client id follows it.
-    pub(super) fn channel_prefix(&self) -> String {
+    pub(crate) fn channel_prefix(&self) -> String {
         [&self.0, HELPER_KEY_PREFIX, "w:"].concat()
     }
 
-    pub(super) fn channel(&self, client: ClientId) -> String {
+    pub(crate) fn channel(&self, client: ClientId) -> String {
         format!("{}{client}", self.channel_prefix())
     }
 
     /// Returns the key that stores a quorum server's service state.
-    pub(super) fn quorum_status_key(&self) -> String {
+    pub(crate) fn quorum_status_key(&self) -> String {
         [&self.0, HELPER_KEY_PREFIX, "m"].concat()
     }
 
     /// Returns true if the prefix puts all keys in one cluster slot.
-    pub(super) fn has_hash_tag(&self) -> bool {
+    pub(crate) fn has_hash_tag(&self) -> bool {
         self.0.contains('{')
     }
 
     /// Returns the key with the start of a server's run. A cluster's node has it in its first slot.
-    pub(super) fn run_key(&self, slot: Option<u16>) -> String {
+    pub(crate) fn run_key(&self, slot: Option<u16>) -> String {
         self.server_key("r", slot)
     }
 
-    /// Returns the key with the deadlines of the locks in a slot; see `lua/eviction.lua`.
-    pub(super) fn deadlines_key(&self, slot: u16) -> String {
+    /// Returns the key with the deadlines of the locks in a slot; see `script/lua/eviction.lua`.
+    pub(crate) fn deadlines_key(&self, slot: u16) -> String {
         self.server_key("d", Some(slot))
     }
 
     /// Returns a key that is never written. The handshake runs commands on it to test permissions.
-    pub(super) fn permission_test_key(&self, slot: Option<u16>) -> String {
+    pub(crate) fn permission_test_key(&self, slot: Option<u16>) -> String {
         self.server_key("n", slot)
     }
 
     /// Returns keys that are never written, and that a proxy spreads over its shards. The number
     /// doesn't come last, because FNV would then give them nearly the same hash.
-    pub(super) fn spare_keys(&self) -> [String; 8] {
+    pub(crate) fn spare_keys(&self) -> [String; 8] {
         std::array::from_fn(|number| self.server_key(&format!("n:{number}:spare-key"), None))
     }
 
@@ -107,7 +107,7 @@ impl Prefix {
     }
 
     /// Returns the SCAN pattern for exactly the keys that begin with this prefix.
-    pub(super) fn scan_pattern(&self) -> String {
+    pub(crate) fn scan_pattern(&self) -> String {
         let mut pattern = String::with_capacity(self.0.len() + 1);
         for c in self.0.chars() {
             if matches!(c, '*' | '?' | '[' | ']' | '\\') {
@@ -120,12 +120,12 @@ impl Prefix {
     }
 
     /// Extracts the lock name from a lock key or a queue key. Returns `None` for any other key.
-    pub(super) fn parse_lock_name(&self, key: &[u8]) -> Option<Name> {
+    pub(crate) fn parse_lock_name(&self, key: &[u8]) -> Option<Name> {
         self.parse_name(key, "q:{")
     }
 
     /// Extracts the lock name from a lock key or a key of shared leases.
-    pub(super) fn parse_held_name(&self, key: &[u8]) -> Option<Name> {
+    pub(crate) fn parse_held_name(&self, key: &[u8]) -> Option<Name> {
         self.parse_name(key, "l:{")
     }
 
@@ -141,34 +141,40 @@ impl Prefix {
 }
 
 /// The Redis keys that store one lock. They all hash to the same cluster slot.
-pub(super) struct Keys<'a> {
+pub(crate) struct Keys<'a> {
     prefix: &'a str,
     /// The byte offset at which the lock name begins in `lock`.
     name_offset: usize,
     tag: String,
     /// The cluster slot of all these keys.
-    pub(super) slot: u16,
+    pub(crate) slot: u16,
     /// The key of the lock itself.
-    pub(super) lock: String,
+    pub(crate) lock: String,
 }
 
 impl Keys<'_> {
-    pub(super) fn queue(&self) -> String {
+    /// Returns the keys of `script/lua/common.lua`: the lock, its queue, its token record and its leases.
+    pub(crate) fn common(self) -> [String; 4] {
+        let [queue, record, leases] = [self.queue(), self.record(), self.leases()];
+        [self.lock, queue, record, leases]
+    }
+
+    pub(crate) fn queue(&self) -> String {
         self.helper_key("q:{")
     }
 
     /// Returns the key of the sorted set that stores the lock's shared leases.
-    pub(super) fn leases(&self) -> String {
+    pub(crate) fn leases(&self) -> String {
         self.helper_key("l:{")
     }
 
     /// Returns the key of the token record.
-    pub(super) fn record(&self) -> String {
+    pub(crate) fn record(&self) -> String {
         self.helper_key("t:{")
     }
 
     /// Returns the key of the tombstones that forced releases leave.
-    pub(super) fn tombstones(&self) -> String {
+    pub(crate) fn tombstones(&self) -> String {
         self.helper_key("x:{")
     }
 
@@ -179,7 +185,7 @@ impl Keys<'_> {
 }
 
 /// Returns the cluster slot of a key.
-pub(super) fn slot(key: &[u8]) -> u16 {
+pub(crate) fn slot(key: &[u8]) -> u16 {
     crc16(slot_hash_input(key)) % SLOT_COUNT
 }
 

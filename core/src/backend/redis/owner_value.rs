@@ -6,7 +6,7 @@
 //!
 //! A limit other than 1 comes before the metadata, followed by a tab. The handover script reads the
 //! channel, the claim window and the limit from this value. So a waiter needs no other stored data.
-//! `parse_owner` in `lua/common.lua` must agree with [`LockValue::parse`].
+//! `parse_owner` in `script/lua/common.lua` must agree with [`LockValue::parse`].
 
 use std::fmt::Write;
 
@@ -20,7 +20,7 @@ const MAX_HEADER_BYTES: usize = 4 + 32 + 1 + 16 + 1 + 8 + 1;
 const GROUP_PREFIX: &[u8] = b"fl1:limit:";
 
 /// Returns the owner value of a waiter.
-pub(super) fn owner_value(waiter: &LockRequest, client: ClientId) -> String {
+pub(crate) fn owner_value(waiter: &LockRequest, client: ClientId) -> String {
     let mut value = String::with_capacity(MAX_HEADER_BYTES + waiter.metadata.text.len());
     let mark = if waiter.missed_claim { "+" } else { "" };
     // Writing to a string never fails.
@@ -34,7 +34,7 @@ pub(super) fn owner_value(waiter: &LockRequest, client: ClientId) -> String {
 
 /// The parsed value of a lock key.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum LockValue<'a> {
+pub(crate) enum LockValue<'a> {
     /// A lease in this version's layout. A ttl of 0 means that the lease was released, and the lock
     /// is in its cooldown.
     Lease { owner: OwnerId, ttl: u64, limit: u32, text: Option<&'a str> },
@@ -47,7 +47,7 @@ pub(super) enum LockValue<'a> {
 }
 
 impl<'a> LockValue<'a> {
-    pub(super) fn parse(value: &'a [u8]) -> Self {
+    pub(crate) fn parse(value: &'a [u8]) -> Self {
         if value.starts_with(GROUP_PREFIX) {
             return LockValue::Group;
         }

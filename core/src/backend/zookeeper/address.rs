@@ -195,6 +195,19 @@ mod tests {
     }
 
     #[test]
+    fn g10_the_options_replace_the_login_without_being_decoded() {
+        let parse = |url, user: &str, password: &str| {
+            let login = crate::ClientOptions::new().username(user).password(password).login;
+            Address::parse(&BackendUrl::parse(url)?.0.with_login(&login)?, false).map(|it| it.user)
+        };
+        assert_eq!(
+            parse("zookeeper://u:%@h", "", "%41").unwrap(),
+            Some(("u".into(), "%41".into()))
+        );
+        assert!(parse("zookeeper://:@h", "u", "").is_err());
+    }
+
+    #[test]
     fn g10_urls_that_do_not_parse_are_rejected_and_show_no_password() {
         for url in [
             "zookeeper:h",

@@ -117,10 +117,12 @@ impl BackendUrl {
 
     /// Adds the options `username` and `password`.
     pub(crate) fn with_login(self, login: &Credentials) -> Result<Self> {
-        let url = BackendUrl { given_login: login.clone(), ..self };
         if login.is_empty() {
-            return Ok(url);
+            return Ok(self);
         }
+        // A template such as `mongodb://:@host` leaves both parts to the options.
+        let written_login = self.written_login.without_empty();
+        let url = BackendUrl { written_login, given_login: login.clone(), ..self };
         if url.host_list.is_none() {
             return Err(Error::invalid(format!("the URL must begin with {}://", url.scheme)));
         }

@@ -7,9 +7,9 @@ use std::time::Duration;
 use super::QuorumInner;
 use super::backlog::Cleanup;
 use super::callers::Unanswered;
-use super::node::{Node, Vote, VoteState};
 use super::replies::{Replies, Wait};
-use crate::backend::redis::scripts::quorum::UNDO;
+use super::voter::{Vote, VoteState, Voter};
+use crate::backend::redis::script::quorum::UNDO;
 use crate::error::Result;
 use crate::protocol::messages::{AcquireMode, AcquireReply, LockRequest, Queued, Renewal};
 use crate::protocol::owner::OwnerId;
@@ -26,7 +26,7 @@ const MIN_BACKOFF: Duration = Duration::from_millis(10);
 /// The limits for the random part of a backoff.
 const MIN_BACKOFF_RANGE: Duration = Duration::from_millis(50);
 const MAX_BACKOFF_RANGE: Duration = Duration::from_millis(500);
-/// The time after its last attempt for which a waiter counts as alive, as in `lua/vote.lua`.
+/// The time after its last attempt for which a waiter counts as alive, as in `script/lua/quorum/vote.lua`.
 const WAITER_TTL: Duration = Duration::from_secs(1);
 
 struct Attempt<'a> {
@@ -80,7 +80,7 @@ impl Attempt<'_> {
     async fn run(&mut self, mode: AcquireMode) -> Result<AcquireReply> {
         let quorum = self.quorum;
         self.run_round(mode).await;
-        if !self.votes.has_majority() && self.votes.reachable() == quorum.nodes.len() {
+        if !self.votes.has_majority() && self.votes.reachable() == quorum.voters.len() {
             quorum.count_waits_from_restarts().await;
             self.run_round(mode).await;
         }
@@ -111,11 +111,11 @@ impl Attempt<'_> {
             AcquireMode::Poll => "again",
         };
         let round = quorum.next_round.fetch_add(1, Ordering::Relaxed);
-        let vote = |node: Arc<Node>| {
+        let vote = |voter: Arc<Voter>| {
             let (waiter, unanswered) = (waiter.clone(), self.unanswered.clone());
-            unanswered.add(node.index);
+            unanswered.add(voter.index);
             async move {
-                node.vote(&waiter, round, mode).await.inspect(|_| unanswered.remove(node.index))
+                voter.vote(&waiter, round, mode).await.inspect(|_| unanswered.remove(voter.index))
             }
         };
         self.votes = quorum.ask_all(self.wait, vote, |votes| winning_token(votes).is_some()).await;
@@ -147,8 +147,8 @@ impl Attempt<'_> {
     /// Repeats a split round with enough time for the slow servers, if an old vote is in the way.
     /// A rival would have given that vote back by now, so it may be left over from an ended lease.
     async fn ask_slow_servers(&mut self, mode: AcquireMode) {
-        let nodes = self.quorum.nodes.iter().filter(|node| self.votes.0[node.index].is_none());
-        let latency_ms = nodes.map(|node| node.latency_ms.load(Ordering::Relaxed)).max();
+        let voters = self.quorum.voters.iter().filter(|voter| self.votes.0[voter.index].is_none());
+        let latency_ms = voters.map(|voter| voter.latency_ms.load(Ordering::Relaxed)).max();
         let grace = Duration::from_millis(latency_ms.unwrap_or(0) * 2)
             .min(self.oldest_vote() / 2)
             .min(self.quorum.voter_grace(self.waiter.ttl));
@@ -172,9 +172,9 @@ impl Attempt<'_> {
         if self.votes.is_majority(|vote| *vote == Vote::Granted(token)) {
             return Ok(());
         }
-        let raise = |node: Arc<Node>| {
+        let raise = |voter: Arc<Voter>| {
             let renewal = [Renewal::new(self.waiter.clone(), token)];
-            async move { node.renew(&renewal, "store").await.remove(0) }
+            async move { voter.renew(&renewal, "store").await.remove(0) }
         };
         let is_stored =
             |states: &Replies<VoteState>| states.is_majority(|state| *state == VoteState::Kept);
@@ -194,18 +194,16 @@ impl Attempt<'_> {
     /// Gives back all votes that the last round may have got. It waits a moment for the replies,
     /// because the program may exit next.
     async fn undo(&self, is_leaving: bool) {
-        let undo = |node: Arc<Node>| {
-            let tombstone = is_leaving && self.unanswered.needs_tombstone(node.index);
-            let is_refused = match &self.votes.0[node.index] {
+        let undo = |voter: Arc<Voter>| {
+            let tombstone = is_leaving && self.unanswered.needs_tombstone(voter.index);
+            let is_refused = match &self.votes.0[voter.index] {
                 Some(Ok(vote)) => vote.holder().is_some(),
                 Some(Err(error)) => error.is_recovering(),
                 None => false,
             };
-            let mut call = node.owner_call(&UNDO, self.waiter);
-            call.arg(self.round).arg(tombstone);
-            let cleanup =
-                Cleanup { owner: self.waiter.owner, round: self.round, script: &UNDO, call };
-            async move { if is_refused && !tombstone { Ok(()) } else { node.clean_up(cleanup).await } }
+            let call = voter.owner_call(&UNDO, self.waiter).arg(self.round).arg(tombstone);
+            let cleanup = Cleanup { owner: self.waiter.owner, round: self.round, call };
+            async move { if is_refused && !tombstone { Ok(()) } else { voter.clean_up(cleanup).await } }
         };
         let wait = Wait { deadline: Instant::now().plus(GRACE), grace: GRACE };
         self.quorum.ask_all(wait, undo, |_| false).await;

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use redis::{Cmd, FromRedisValue};
+use redis::FromRedisValue;
 
-use super::node::Node;
-use crate::backend::redis::scripts::Script;
+use super::voter::Voter;
+use crate::backend::redis::script::Call;
 use crate::error::{Error, Result};
 use crate::protocol::owner::OwnerId;
 use crate::runtime::clock::{Instant, sleep};
@@ -30,14 +30,13 @@ pub(super) struct Cleanup {
     pub(super) owner: OwnerId,
     /// The last round that the request covers.
     pub(super) round: u64,
-    pub(super) script: &'static Script,
-    pub(super) call: Cmd,
+    pub(super) call: Call,
 }
 
-impl Node {
+impl Voter {
     /// Sends a request. After a transient error, it is repeated until the vote has expired.
     pub(super) async fn clean_up<T: FromRedisValue>(self: &Arc<Self>, new: Cleanup) -> Result<T> {
-        let reply = self.run(new.script, &new.call).await;
+        let reply = self.run(&new.call).await;
         if reply.as_ref().is_err_and(Error::is_transient) {
             let mut backlog = self.backlog.lock();
             if backlog.is_empty() {
@@ -56,7 +55,7 @@ impl Node {
         loop {
             sleep(RETRY_DELAY).await;
             let sent = Vec::from_iter(self.backlog.lock().values().cloned());
-            let requests = sent.iter().map(|(it, _)| self.run::<()>(it.script, &it.call));
+            let requests = sent.iter().map(|(it, _)| self.run::<()>(&it.call));
             let replies = join_all(Vec::from_iter(requests)).await;
             let mut backlog = self.backlog.lock();
             for ((cleanup, expiry), reply) in sent.iter().zip(replies) {

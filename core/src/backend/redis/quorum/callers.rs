@@ -27,16 +27,16 @@ struct Caller {
 pub(super) struct Unanswered(Arc<[AtomicU32; MAX_SERVERS]>);
 
 impl Unanswered {
-    pub(super) fn add(&self, node: usize) {
-        self.0[node].fetch_add(1, Ordering::AcqRel);
+    pub(super) fn add(&self, voter: usize) {
+        self.0[voter].fetch_add(1, Ordering::AcqRel);
     }
 
-    pub(super) fn remove(&self, node: usize) {
-        self.0[node].fetch_sub(1, Ordering::AcqRel);
+    pub(super) fn remove(&self, voter: usize) {
+        self.0[voter].fetch_sub(1, Ordering::AcqRel);
     }
 
-    pub(super) fn needs_tombstone(&self, node: usize) -> bool {
-        self.0[node].load(Ordering::Acquire) > 0
+    pub(super) fn needs_tombstone(&self, voter: usize) -> bool {
+        self.0[voter].load(Ordering::Acquire) > 0
     }
 }
 

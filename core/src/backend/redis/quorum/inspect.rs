@@ -8,10 +8,10 @@ use std::time::Duration;
 use futures_util::future::join;
 
 use super::QuorumInner;
-use super::node::Node;
 use super::replies::Wait;
+use super::voter::Voter;
 use crate::backend::redis::owner_value::LockValue;
-use crate::backend::redis::scripts::quorum::FORCE_RELEASE;
+use crate::backend::redis::script::quorum::FORCE_RELEASE;
 use crate::diagnostics::guarantees::Guarantee;
 use crate::diagnostics::info::{HolderInfo, LockInfo, LockState};
 use crate::error::{Error, Result};
@@ -26,21 +26,21 @@ impl QuorumInner {
     pub(super) async fn inspect(&self, name: &Name) -> Result<LockInfo> {
         let infos = self.inspect_each(name).await?;
         // A holder that saw a free lock would skip its guarded release.
-        let silent = self.nodes.len() - infos.len();
+        let silent = self.voters.len() - infos.len();
         Ok(self.merge_into_majority_view(infos, silent))
     }
 
     async fn inspect_each(&self, name: &Name) -> Result<Vec<LockInfo>> {
-        let inspect = |node: Arc<Node>| {
+        let inspect = |voter: Arc<Voter>| {
             let name = name.clone();
-            async move { node.redis.inspect(&name).await }
+            async move { voter.router.inspect(&name).await }
         };
         self.query_all(inspect).await
     }
 
     pub(super) async fn list(&self) -> Result<Vec<LockInfo>> {
         let mut names = BTreeMap::<String, Vec<LockInfo>>::new();
-        let lists = self.query_all(|node| async move { node.redis.list().await }).await?;
+        let lists = self.query_all(|voter| async move { voter.router.list().await }).await?;
         for info in lists.into_iter().flatten() {
             names.entry(info.name.clone()).or_default().push(info);
         }
@@ -71,7 +71,7 @@ impl QuorumInner {
         let count = |owner| votes().filter(|vote| vote.owner.as_ref() == Some(owner)).count();
         let owners = votes().filter(|vote| vote.token == Some(token)).flat_map(|vote| &vote.owner);
         let Some(owner) = owners.max_by_key(|owner| count(*owner)) else { return Ok(false) };
-        if count(owner) + self.nodes.len() - infos.len() < self.majority() {
+        if count(owner) + self.voters.len() - infos.len() < self.majority() {
             return Ok(false);
         }
         if count(owner) < self.majority() {
@@ -88,19 +88,18 @@ impl QuorumInner {
 
     /// Returns the value of each vote.
     async fn holder_values(&self, name: &Name) -> Result<Vec<Vec<u8>>> {
-        let read = |node: Arc<Node>| {
+        let read = |voter: Arc<Voter>| {
             let name = name.clone();
-            async move { node.redis.holder_values(&name).await }
+            async move { voter.router.holder_values(&name).await }
         };
         Ok(self.query_all(read).await?.concat())
     }
 
     /// Revokes the votes that still have this value. Returns false if there are none.
     async fn revoke(&self, name: &Name, holder: &[u8]) -> Result<bool> {
-        let revoke = |node: Arc<Node>| {
-            let mut call = node.call(&FORCE_RELEASE, name);
-            call.arg(holder).arg(node.longest_ttl_ms);
-            async move { node.run::<bool>(&FORCE_RELEASE, &call).await }
+        let revoke = |voter: Arc<Voter>| {
+            let call = voter.call(&FORCE_RELEASE, name).arg(holder).arg(voter.longest_ttl_ms);
+            async move { voter.run::<bool>(&call).await }
         };
         Ok(self.query_all(revoke).await?.contains(&true))
     }
@@ -109,28 +108,28 @@ impl QuorumInner {
     /// matter. A restart or failover is safe, because the server then stops voting until
     /// `longest_ttl` has passed.
     pub(super) async fn guarantees(&self) -> Result<Vec<Guarantee>> {
-        let (mut all, per_node) = join(
+        let (mut all, per_voter) = join(
             self.check_servers(),
-            self.query_all(|node| async move { node.redis.guarantees().await }),
+            self.query_all(|voter| async move { voter.router.server_guarantees().await }),
         )
         .await;
         let matters = |guarantee: &Guarantee| ["memory", "clock"].contains(&guarantee.subject);
-        all.extend(per_node?.into_iter().flatten().filter(matters));
+        all.extend(per_voter?.into_iter().flatten().filter(matters));
         all.push(Guarantee::late_notice("a quorum doesn't watch its keys"));
         Ok(Guarantee::worst_per_subject(all))
     }
 
     pub(super) async fn eviction_risk(&self) -> Result<Option<Guarantee>> {
-        let per_node =
-            self.query_all(|node| async move { node.redis.eviction_risk().await }).await?;
-        Ok(per_node.into_iter().flatten().next())
+        let per_voter =
+            self.query_all(|voter| async move { voter.router.eviction_risk().await }).await?;
+        Ok(per_voter.into_iter().flatten().next())
     }
 
     /// Queries all servers, and returns the successful replies. Once a majority has replied, the
     /// others get only a short grace period.
     async fn query_all<T: Send + 'static, F: Future<Output = Result<T>> + Send + 'static>(
         &self,
-        query: impl Fn(Arc<Node>) -> F,
+        query: impl Fn(Arc<Voter>) -> F,
     ) -> Result<Vec<T>> {
         let wait = Wait { deadline: Instant::NEVER, grace: MIN_STRAGGLER_WAIT };
         let replies = self.ask_all(wait, query, |_| false).await;

@@ -6,9 +6,9 @@ use std::time::Duration;
 use tokio::sync::{Mutex, Notify};
 
 use super::QuorumInner;
-use super::node::Node;
-use super::node::VoteState::{self, Gained, Kept, Missing, OutOfService, Released, Revoked};
 use super::replies::Replies;
+use super::voter::VoteState::{self, Gained, Kept, Missing, OutOfService, Released, Revoked};
+use super::voter::Voter;
 use crate::backend::reply_within;
 use crate::error::{Error, Result};
 use crate::protocol::messages::{LockRequest, ReleaseReply, RenewReply, Renewal};
@@ -27,8 +27,8 @@ impl QuorumInner {
         // The timeout replaces a silent connection, which must happen before the deadline.
         let longest_ttl = leases.iter().map(|lease| lease.waiter.ttl).max().unwrap_or_default();
         let timeout = self.request_timeout.min(longest_ttl / 2);
-        let renew = |node: Arc<Node>| {
-            reply_within(timeout, node.redis.server.clone(), round.clone().run(node))
+        let renew = |voter: Arc<Voter>| {
+            reply_within(timeout, voter.router.context.server.clone(), round.clone().run(voter))
         };
         let outcome = |replies: &Replies<Vec<Result<VoteState>>>, lease: usize| {
             let states = replies.values().flat_map(|states| &states[lease]).copied();
@@ -53,9 +53,10 @@ impl QuorumInner {
         cooldown: Duration,
     ) -> Result<ReleaseReply> {
         let unanswered = self.callers.remove(waiter);
-        let release = |node: Arc<Node>| {
-            let tombstone = unanswered.as_ref().is_none_or(|sent| sent.needs_tombstone(node.index));
-            node.release(waiter.clone(), token, cooldown, tombstone)
+        let release = |voter: Arc<Voter>| {
+            let tombstone =
+                unanswered.as_ref().is_none_or(|sent| sent.needs_tombstone(voter.index));
+            voter.release(waiter.clone(), token, cooldown, tombstone)
         };
         // A repeated release finds the record of the first one.
         let is_repeated = unanswered.is_none();
@@ -97,8 +98,8 @@ struct RenewalRound {
 impl RenewalRound {
     /// Renews the votes of one server. A second request takes its missing votes, but only once
     /// another server has shown that their leases still exist (guarantee G6).
-    async fn run(self: Arc<Self>, node: Arc<Node>) -> Result<Vec<Result<VoteState>>> {
-        let mut states = node.renew(&self.leases, "keep").await;
+    async fn run(self: Arc<Self>, voter: Arc<Voter>) -> Result<Vec<Result<VoteState>>> {
+        let mut states = voter.renew(&self.leases, "keep").await;
         // A server that failed must not shorten the wait for the others.
         let has_failed = states.iter().all(Result::is_err);
         states.pop_if(|_| has_failed).transpose()?;
@@ -114,7 +115,7 @@ impl RenewalRound {
         }
         if !missing.is_empty() {
             let renewals = Vec::from_iter(missing.iter().map(|&lease| self.leases[lease].clone()));
-            for (lease, state) in missing.into_iter().zip(node.renew(&renewals, "gain").await) {
+            for (lease, state) in missing.into_iter().zip(voter.renew(&renewals, "gain").await) {
                 states[lease] = state;
             }
         }

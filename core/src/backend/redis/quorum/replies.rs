@@ -7,7 +7,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
 use super::QuorumInner;
-use super::node::Node;
+use super::voter::Voter;
 use crate::error::{Error, ErrorKind, Result};
 use crate::runtime::clock::{Instant, with_timeout};
 use crate::runtime::task::spawn;
@@ -49,18 +49,18 @@ impl QuorumInner {
     pub(super) async fn ask_all<T: Send + 'static, F>(
         &self,
         Wait { mut deadline, grace }: Wait,
-        request: impl Fn(Arc<Node>) -> F,
+        request: impl Fn(Arc<Voter>) -> F,
         is_decided: impl Fn(&Replies<T>) -> bool,
     ) -> Replies<T>
     where
         F: Future<Output = Result<T>> + Send + 'static,
     {
         let (start, mut pending) = (Instant::now(), FuturesUnordered::new());
-        for node in &self.nodes {
-            let (index, reply) = (node.index, request(node.clone()));
+        for voter in &self.voters {
+            let (index, reply) = (voter.index, request(voter.clone()));
             pending.push(async move { (index, reply.await) });
         }
-        let mut replies = Replies(self.nodes.iter().map(|_| None).collect());
+        let mut replies = Replies(self.voters.iter().map(|_| None).collect());
         while !is_decided(&replies)
             && let Some(Some((index, reply))) =
                 with_timeout(Instant::now().until(deadline), pending.next()).await
@@ -87,14 +87,14 @@ impl QuorumInner {
     pub(super) fn no_majority_error<T>(&self, replies: &Replies<T>) -> Error {
         let mut text =
             format!("fewer than {} servers of {} are voting", self.majority(), self.name);
-        for (node, reply) in self.nodes.iter().zip(&replies.0) {
+        for (voter, reply) in self.voters.iter().zip(&replies.0) {
             match reply {
                 Some(Ok(_)) => {}
                 Some(Err(error)) if error.kind() != ErrorKind::Unavailable => {
                     return Error::new(error.kind(), error.to_string());
                 }
                 Some(Err(error)) => text += &format!("; {error}"),
-                None => text += &format!("; {}", node.no_reply_error()),
+                None => text += &format!("; {}", voter.no_reply_error()),
             }
         }
         let error = Error::unavailable(text);

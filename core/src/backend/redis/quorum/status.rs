@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::QuorumInner;
-use super::node::Node;
 use super::replies::{Replies, Wait};
-use crate::backend::redis::scripts::quorum::STATUS;
+use super::voter::Voter;
+use crate::backend::redis::script::quorum::STATUS;
 use crate::diagnostics::describe::HumanDuration;
 use crate::diagnostics::guarantees::{Guarantee, SYNCHRONIZE_CLOCKS, Safety};
 use crate::error::{Error, ErrorKind, Result};
@@ -17,9 +17,9 @@ const INITIALIZATION_WAIT: Duration = Duration::from_millis(100);
 /// The tolerated difference between two servers' clocks.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(1);
 
-/// The reply of `lua/status.lua`.
+/// The reply of `script/lua/quorum/status.lua`.
 struct Status {
-    node: Arc<Node>,
+    voter: Arc<Voter>,
     is_in_service: bool,
     /// True if the server is new, or has lost its data.
     is_new: bool,
@@ -33,9 +33,9 @@ struct Status {
 impl QuorumInner {
     /// Checks the servers, and puts them in service if all of them are new.
     pub(super) async fn handshake(&self, limit: Duration) -> Result<()> {
-        let check = |node: Arc<Node>| async move {
-            node.redis.handshake().await?;
-            node.status("read", String::new()).await
+        let check = |voter: Arc<Voter>| async move {
+            voter.router.handshake().await?;
+            voter.status("read", String::new()).await
         };
         // Only the initialization of a new quorum needs a reply from every server.
         let is_decided = |replies: &Replies<Status>| {
@@ -51,7 +51,7 @@ impl QuorumInner {
             return Err(self.no_majority_error(&replies));
         }
         let new = Vec::from_iter(replies.values().filter(|status| status.is_new));
-        let is_initialized = new.len() == self.nodes.len() && self.initialize(&new).await;
+        let is_initialized = new.len() == self.voters.len() && self.initialize(&new).await;
         if !is_initialized && !new.is_empty() {
             sleep(INITIALIZATION_WAIT).await;
         }
@@ -66,9 +66,9 @@ impl QuorumInner {
     async fn initialize(&self, reports: &[&Status]) -> bool {
         let again = self.ask_for_status("read", &[]).await;
         let is_still_new = |status: &&Status| {
-            status.epoch == reports[status.node.index].epoch && !status.is_in_service
+            status.epoch == reports[status.voter.index].epoch && !status.is_in_service
         };
-        if again.values().filter(is_still_new).count() < self.nodes.len() {
+        if again.values().filter(is_still_new).count() < self.voters.len() {
             return false;
         }
         self.ask_for_status("init", reports).await;
@@ -84,16 +84,16 @@ impl QuorumInner {
     /// As a side effect, a restarted server starts or ends its wait, as it would for an acquire.
     pub(super) async fn check_servers(&self) -> Vec<Guarantee> {
         let mut replies = self.ask_for_status("guard", &[]).await;
-        if replies.reachable() == self.nodes.len() && !replies.is_majority(|s| s.is_in_service) {
+        if replies.reachable() == self.voters.len() && !replies.is_majority(|s| s.is_in_service) {
             replies = self.ask_for_status("uptime", &[]).await;
         }
-        let describe_problem = |node: &Arc<Node>| match &replies.0[node.index] {
+        let describe_problem = |voter: &Arc<Voter>| match &replies.0[voter.index] {
             Some(Ok(status)) if status.is_in_service => String::new(),
-            Some(Ok(_)) => format!(" {}.", node.out_of_service_error()),
+            Some(Ok(_)) => format!(" {}.", voter.out_of_service_error()),
             Some(Err(error)) => format!(" {error}."),
-            None => format!(" {}.", node.no_reply_error()),
+            None => format!(" {}.", voter.no_reply_error()),
         };
-        let problems: String = self.nodes.iter().map(describe_problem).collect();
+        let problems: String = self.voters.iter().map(describe_problem).collect();
         let (safety, state) = match problems.as_str() {
             "" => (
                 Safety::Safe,
@@ -101,30 +101,29 @@ impl QuorumInner {
             ),
             problems => (Safety::Risk, problems),
         };
-        let (majority, servers) = (self.majority(), self.nodes.len());
+        let (majority, servers) = (self.majority(), self.voters.len());
         let text = format!("Locks need {majority} of {servers} servers.{state}");
         [Guarantee::new("outage", safety, text)].into_iter().chain(check_clocks(&replies)).collect()
     }
 
     async fn ask_for_status(&self, action: &'static str, reports: &[&Status]) -> Replies<Status> {
-        let request = |node: Arc<Node>| {
-            let epoch = reports.get(node.index).map(|status| status.epoch.clone());
-            node.status(action, epoch.unwrap_or_default())
+        let request = |voter: Arc<Voter>| {
+            let epoch = reports.get(voter.index).map(|status| status.epoch.clone());
+            voter.status(action, epoch.unwrap_or_default())
         };
         self.ask_all(self.wait(Duration::MAX, self.request_timeout / 2), request, |_| false).await
     }
 }
 
-impl Node {
-    /// Runs `lua/status.lua`, which describes the actions.
+impl Voter {
+    /// Runs `script/lua/quorum/status.lua`, which describes the actions.
     async fn status(self: Arc<Self>, action: &str, epoch: String) -> Result<Status> {
-        let (mut call, sent) = (STATUS.call(1), Instant::now());
-        call.arg(self.redis.prefix.quorum_status_key());
-        call.arg(self.longest_ttl_ms).arg(action).arg(epoch);
-        let (state, micros, epoch): (String, u64, String) = self.run(&STATUS, &call).await?;
+        let call = STATUS.call([self.router.context.prefix.quorum_status_key()]);
+        let (call, sent) = (call.arg(self.longest_ttl_ms).arg(action).arg(epoch), Instant::now());
+        let (state, micros, epoch): (String, u64, String) = self.run(&call).await?;
         self.check_identity(epoch.split(' ').next().unwrap_or_default())?;
         Ok(Status {
-            node: self,
+            voter: self,
             is_in_service: state == "in",
             is_new: state == "none",
             epoch,
@@ -142,9 +141,9 @@ fn check_clocks(replies: &Replies<Status>) -> Option<Guarantee> {
     let text = format!(
         "The clock of {} is {} ahead of {}. Votes expire early if a clock jumps forward, and \
          tokens can decrease after a restart.",
-        ahead.node.redis.server,
+        ahead.voter.router.context.server,
         HumanDuration(lead),
-        behind.node.redis.server,
+        behind.voter.router.context.server,
     );
     let risk = Guarantee::new("clock", Safety::Risk, text).with_remedy(SYNCHRONIZE_CLOCKS);
     (lead > MAX_CLOCK_SKEW).then_some(risk)

@@ -301,7 +301,7 @@ async fn g3_tokens_grow_although_the_servers_clock_is_set_back() {
 async fn g3_the_fast_path_and_a_resume_skip_the_last_block() {
     let mut fixture = Fixture::new().await;
     let ahead = fixture.micros() + 3_600_000_000;
-    fixture.redis.inner.observe_token(ahead - 1);
+    fixture.redis.inner.context.observe_token(ahead - 1);
     fixture.set(keys("n").record, format!("{ahead} R {}", ahead - 5));
     let (holder, token) = fixture.hold(TTL).await;
     assert_eq!(token.get(), ahead + 16);

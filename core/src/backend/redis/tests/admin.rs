@@ -140,7 +140,7 @@ async fn force_release_ends_the_lease_notifies_its_client_and_hands_over() {
     let mut fixture = Fixture::new().await;
     let mut listener = raw(fixture.server.port());
     let mut inbox = listener.as_pubsub();
-    inbox.subscribe(fixture.redis.inner.prefix.channel(fixture.redis.inner.client)).unwrap();
+    inbox.subscribe(fixture.redis.inner.context.channel()).unwrap();
     assert!(!fixture.force_release("n").await.unwrap(), "the lock is free");
     let (holder, token) = fixture.hold(TTL).await;
     let waiting = waiter("n", TTL);
@@ -203,10 +203,8 @@ async fn g6_force_release_never_ends_a_newer_lease_than_it_read() {
     let seen = owner_value(&holder, &fixture.redis);
     fixture.expire_lock();
     let (next, _) = fixture.hold(TTL).await;
-    let mut call = scripts::FORCE_RELEASE.call(4);
-    call.arg(&names.lock).arg(&names.queue).arg(&names.record).arg(&names.leases);
-    call.arg(seen).arg(&fixture.redis.inner.channel_prefix);
-    let reply = fixture.redis.inner.run(&scripts::FORCE_RELEASE, &call, 0).await;
+    let router = &fixture.redis.inner.router;
+    let reply = router.run(&router.force_release_call(&holder.name, seen.as_bytes())).await;
     assert_eq!(reply.unwrap(), redis::Value::Int(0));
     assert_eq!(fixture.get(&names.lock), Some(owner_value(&next, &fixture.redis)));
 }

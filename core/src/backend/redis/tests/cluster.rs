@@ -73,8 +73,8 @@ async fn g1_every_script_runs_on_the_node_of_its_lock_key_whatever_the_name_slow
 
 /// A client of a single server asks with a fixed key, which only one of the nodes has.
 async fn skip_the_question_for_the_run(redis: &Redis) {
-    let super::super::Route::Single(manager) = &redis.inner.route else { unreachable!() };
-    manager.connection().await.unwrap().set_primary(Some(Arc::default()));
+    let session = redis.inner.router.known_node(0).unwrap().session().await.unwrap();
+    *session.primary.lock() = Some(Arc::default());
 }
 
 /// Runs every script once, with keys of every kind.

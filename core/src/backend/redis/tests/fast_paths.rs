@@ -4,16 +4,16 @@
 use fastrand::Rng;
 use redis::{Arg, Value};
 
-use super::scripts::Script;
+use super::script::Script;
 use super::*;
-use crate::backend::redis::replies;
+use crate::backend::redis::script::replies;
 use crate::protocol::messages::{NO_LIMIT, ReleaseReply};
 
 /// The fast paths whose cases the general code can handle too.
 const FAST_PATHS: [&str; 3] = [
-    include_str!("../lua/acquire_busy.lua"),
-    include_str!("../lua/acquire_shared.lua"),
-    include_str!("../lua/release_shared.lua"),
+    include_str!("../script/lua/acquire_busy.lua"),
+    include_str!("../script/lua/acquire_shared.lua"),
+    include_str!("../script/lua/release_shared.lua"),
 ];
 
 /// Goes in front of each script, and gives it the time in the last argument. The keys' expiries
@@ -78,8 +78,8 @@ const DISTURBANCES: [&str; 7] = [
     "redis.call('DEL', unpack(KEYS))",
 ];
 
-fn source(script: &Script) -> String {
-    match script.to_eval_with_source(&script.call(0)).args_iter().nth(1) {
+fn source(script: &'static Script) -> String {
+    match script.call([]).eval().args_iter().nth(1) {
         Some(Arg::Simple(source)) => String::from_utf8(source.to_vec()).unwrap(),
         _ => panic!("EVAL has no source"),
     }
@@ -148,11 +148,11 @@ fn g3_g7_g8_the_fast_paths_reply_and_store_as_the_general_code_does_slow() {
     const LIMITS: [&[u32]; 4] = [&[2], &[NO_LIMIT], &[1, NO_LIMIT], &[1, 2, 3, 5, NO_LIMIT]];
     let server = RedisServer::start();
     let [acquire, release, renew, restore, force] = [
-        &scripts::ACQUIRE,
-        &scripts::RELEASE,
-        &scripts::RENEW,
-        &scripts::RESTORE,
-        &scripts::FORCE_RELEASE,
+        &script::ACQUIRE,
+        &script::RELEASE,
+        &script::RENEW,
+        &script::RESTORE,
+        &script::FORCE_RELEASE,
     ]
     .map(|script| Versions::load(&server, &source(script)));
     assert!(acquire.0[0] != acquire.0[1] && release.0[0] != release.0[1]);
@@ -331,8 +331,8 @@ async fn g1_a_lock_that_has_lost_its_expiry_gets_that_of_its_longest_lease() {
 #[ignore = "needs a server: make test-core"]
 fn a_claim_and_a_failed_try_reply_before_the_general_code() {
     let server = RedisServer::start();
-    let source = source(&scripts::ACQUIRE);
-    let (fast_paths, _) = source.split_once(include_str!("../lua/common.lua")).unwrap();
+    let source = source(&script::ACQUIRE);
+    let (fast_paths, _) = source.split_once(include_str!("../script/lua/common.lua")).unwrap();
     let [holder, rival] = [1, 2].map(|id| format!("fl1:{id:032x}:{id:016x}:30000:"));
     let () = server.query(&["SET", "lock", &holder, "PX", "30000"]);
     let () = server.query(&["SET", "record", "1800000000000016 W 1800000000000000 1"]);

@@ -10,9 +10,9 @@ async fn g5_a_release_hands_over_to_the_first_waiter_and_notifies_its_client() {
     let other = fixture.client().await;
     let [mut ours, mut theirs] = [raw(fixture.server.port()), raw(fixture.server.port())];
     let mut inbox = ours.as_pubsub();
-    inbox.subscribe(fixture.redis.inner.prefix.channel(fixture.redis.inner.client)).unwrap();
+    inbox.subscribe(fixture.redis.inner.context.channel()).unwrap();
     let mut other_inbox = theirs.as_pubsub();
-    other_inbox.subscribe(fixture.redis.inner.prefix.channel(other.inner.client)).unwrap();
+    other_inbox.subscribe(other.inner.context.channel()).unwrap();
 
     let (holder, token) = fixture.hold(TTL).await;
     let [first, second] = [waiter("n", TTL), waiter("n", TTL)];

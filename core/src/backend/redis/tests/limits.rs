@@ -226,11 +226,8 @@ async fn g1_a_permit_that_is_forced_in_the_grace_period_is_not_handed_over() {
     let mut fixture = Fixture::new().await;
     let [(_, token), (other, _)] = [fixture.hold_limited(2).await, fixture.hold_limited(2).await];
     fixture.queue_limited(2).await;
-    let (mut call, _) = fixture.redis.inner.build_force_release(&other.name, b"");
-    call.arg(token.get()).arg("grace");
-    assert!(
-        scripts::FORCE_RELEASE.to_eval_with_source(&call).query::<bool>(&mut fixture.raw).unwrap()
-    );
+    let call = fixture.redis.inner.router.force_release_call(&other.name, b"");
+    assert!(call.arg(token.get()).arg("grace").eval().query::<bool>(&mut fixture.raw).unwrap());
     assert_eq!(fixture.holders().await, owners(&[&other]));
 }
 
@@ -329,7 +326,7 @@ async fn g1_g5_the_scripts_agree_with_the_in_memory_table_slow() {
     const LIMITS: [u32; 5] = [1, 2, 3, 5, NO_LIMIT];
     let fixture = Fixture::new().await;
     let client = ClientId::random();
-    let seed = fixture.redis.inner.highest_token.load(std::sync::atomic::Ordering::Relaxed)
+    let seed = fixture.redis.inner.context.highest_token.load(std::sync::atomic::Ordering::Relaxed)
         + std::process::id() as u64;
     let mut state = seed;
     let mut pick = |of: usize| {

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use fencelock_testkit::redis::{RUN_KEY, RedisServer};
 use redis::{Connection, FromRedisValue, ToRedisArgs};
 
-use super::{Redis, owner_value, scripts};
+use super::{Redis, owner_value, script};
 use crate::backend::testing::{self, HANG_TIMEOUT, expect_queued, expect_soon, ms, wait_until};
 use crate::backend::{AcquireOne, Backend};
 use crate::config::settings::{BackendKind, Settings};
@@ -227,7 +227,7 @@ struct KeyNames {
 }
 
 fn keys(name: &str) -> KeyNames {
-    let prefix = super::Prefix::new(PREFIX).unwrap();
+    let prefix = super::keys::Prefix::new(PREFIX).unwrap();
     let keys = prefix.keys(&Name::new(name).unwrap());
     KeyNames {
         lock: keys.lock.clone(),
@@ -238,7 +238,7 @@ fn keys(name: &str) -> KeyNames {
 }
 
 fn owner_value(waiter: &LockRequest, redis: &Redis) -> String {
-    owner_value::owner_value(waiter, redis.inner.client)
+    owner_value::owner_value(waiter, redis.inner.context.client)
 }
 
 #[track_caller]

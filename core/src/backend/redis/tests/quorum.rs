@@ -1,7 +1,8 @@
 //! Tests of the scripts for a quorum. The simulator tests the client's rules.
 
 use super::*;
-use crate::backend::redis::{Prefix, Quorum};
+use crate::backend::redis::Quorum;
+use crate::backend::redis::keys::Prefix;
 use crate::protocol::messages::{ReleaseReply, RenewReply, Renewal};
 use crate::protocol::owner::ClientId;
 
@@ -28,9 +29,8 @@ impl QuorumNode {
 
     /// Returns the state, the server's time and the epoch.
     fn status(&mut self, action: &[&str], out_ms: u64) -> (String, u64, String) {
-        let mut call = scripts::quorum::STATUS.call(1);
-        call.arg(self.prefix.quorum_status_key()).arg(out_ms).arg(action);
-        scripts::quorum::STATUS.to_eval_with_source(&call).query(&mut self.raw).unwrap()
+        let call = script::quorum::STATUS.call([self.prefix.quorum_status_key()]);
+        call.arg(out_ms).arg(action).eval().query(&mut self.raw).unwrap()
     }
 
     /// Tells the server that it is new, and returns its state.
@@ -58,29 +58,23 @@ impl QuorumNode {
         self.raw = raw(self.server.port());
     }
 
-    fn call(&self, script: &scripts::Script, owner: &str) -> redis::Cmd {
-        let keys = self.prefix.keys(&Name::new("n").unwrap());
-        let mut call = script.call(4);
-        call.arg(&keys.lock)
-            .arg(keys.queue())
-            .arg(keys.record())
-            .arg(self.prefix.quorum_status_key());
-        call.arg(owner);
-        call
+    fn call(&self, script: &'static script::Script, owner: &str) -> script::Call {
+        let [lock, queue, record, _] = self.prefix.keys(&Name::new("n").unwrap()).common();
+        script.call([lock, queue, record, self.prefix.quorum_status_key()]).arg(owner)
     }
 
     fn script<T: redis::FromRedisValue>(
         &mut self,
-        script: &scripts::Script,
+        script: &'static script::Script,
         owner: &str,
         arguments: impl redis::ToRedisArgs,
     ) -> T {
-        let call = script.to_eval_with_source(self.call(script, owner).arg(arguments));
+        let call = self.call(script, owner).arg(arguments).eval();
         call.query(&mut self.raw).unwrap()
     }
 
     fn request_vote(&mut self, owner: &str, mode: &str, round: u64) -> Vec<String> {
-        self.script(&scripts::quorum::VOTE, owner, (30_000, HOUR, round, mode))
+        self.script(&script::quorum::VOTE, owner, (30_000, HOUR, round, mode))
     }
 
     /// Returns the token of the server's vote.
@@ -92,16 +86,15 @@ impl QuorumNode {
     }
 
     fn undo(&mut self, owner: &str, round: u64) {
-        self.script(&scripts::quorum::UNDO, owner, (round, false))
+        self.script(&script::quorum::UNDO, owner, (round, false))
     }
 
     fn release(&mut self, owner: &str, token: u64, cooldown: u64) -> (String, bool) {
-        self.script(&scripts::quorum::RELEASE, owner, (token, cooldown, false))
+        self.script(&script::quorum::RELEASE, owner, (token, cooldown, false))
     }
 
     fn renew(&mut self, owner: &str, token: u64, ttl: u64) -> String {
-        self.script::<(String, String)>(&scripts::quorum::RENEW, owner, (ttl, token, HOUR, "gain"))
-            .0
+        self.script::<(String, String)>(&script::quorum::RENEW, owner, (ttl, token, HOUR, "gain")).0
     }
 }
 
@@ -160,7 +153,7 @@ fn g6_a_renewal_gains_no_vote_after_a_release_or_a_forced_release() {
     assert_eq!(server.release(&released, 7, 0).0, "missing");
     assert_eq!(server.renew(&released, 7, HOUR), "released");
     let token = server.vote(&revoked, 1);
-    assert!(server.script::<bool>(&scripts::quorum::FORCE_RELEASE, &revoked, HOUR));
+    assert!(server.script::<bool>(&script::quorum::FORCE_RELEASE, &revoked, HOUR));
     assert_eq!(server.renew(&revoked, token, HOUR), "revoked");
     assert_eq!(server.holder(), None);
 }

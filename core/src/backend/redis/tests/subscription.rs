@@ -9,7 +9,7 @@ use crate::protocol::waiter::Notification;
 
 /// Returns the number of clients that listen on this client's channel.
 fn listeners(fixture: &mut Fixture) -> u64 {
-    let channel = fixture.redis.inner.prefix.channel(fixture.redis.inner.client);
+    let channel = fixture.redis.inner.context.channel();
     let (_, count): (String, u64) = fixture.command(&["PUBSUB", "NUMSUB", &channel]);
     count
 }
@@ -97,7 +97,7 @@ async fn g4_malformed_messages_are_ignored() {
     let inbox = fixture.registry.add_waiter(waiting.owner);
     fixture.enqueue(&waiting).await;
     assert_eq!(next_notification(&inbox).await, Notification::Changed);
-    let channel = fixture.redis.inner.prefix.channel(fixture.redis.inner.client);
+    let channel = fixture.redis.inner.context.channel();
     let member = owner_value(&waiting, &fixture.redis);
     for message in ["", "x", " 1", &member, &format!("{member} x"), &format!("lost {member}")] {
         let () = fixture.command(&["PUBLISH", &channel, message]);
@@ -136,7 +136,7 @@ async fn g4_long_replies_arrive_and_huge_ones_only_cost_the_connection() {
         let inbox = fixture.registry.add_waiter(next.owner);
         expect_queued(fixture.enqueue(&next).await);
         assert_eq!(next_notification(&inbox).await, Notification::Changed);
-        let channel = fixture.redis.inner.prefix.channel(fixture.redis.inner.client);
+        let channel = fixture.redis.inner.context.channel();
         let publish = "redis.call('PUBLISH', ARGV[1], redis.call('GET', KEYS[1]))";
         let name = Name::new("long").unwrap();
 
@@ -148,7 +148,8 @@ async fn g4_long_replies_arrive_and_huge_ones_only_cost_the_connection() {
 
         fixture.set(keys("long").lock, "x".repeat(1_000_000));
         let () = fixture.command(&["EVAL", publish, "1", &keys("long").lock, &channel]);
-        let values = expect_soon("the long reply", fixture.redis.inner.holder_values(&name)).await;
+        let values =
+            expect_soon("the long reply", fixture.redis.inner.router.holder_values(&name)).await;
         assert_eq!(values.unwrap()[0].len(), 1_000_000);
         // The waiter's heartbeat may have expired by now.
         fixture.poll(&next).await;

@@ -6,7 +6,7 @@ use crate::protocol::messages::NO_LIMIT;
 impl Fixture {
     /// Runs a step, and returns the owner ids that the step told to poll.
     pub(super) async fn woken_by(&self, step: impl Future) -> Vec<OwnerId> {
-        let channel = self.redis.inner.prefix.channel(self.redis.inner.client);
+        let channel = self.redis.inner.context.channel();
         let mut connection = raw(self.server.port());
         let mut inbox = connection.as_pubsub();
         inbox.subscribe(&channel).unwrap();
