@@ -59,10 +59,10 @@ def start_java(*arguments: str) -> Program:
 class Servers(Program):
     """A deployment of the test kit."""
 
-    def __init__(self, size: str, backend: str) -> None:
-        super().__init__(os.environ["FENCELOCK_TEST_KIT"], "serve", size, backend.lower())
+    def __init__(self, *arguments: str) -> None:
+        super().__init__(os.environ["FENCELOCK_TEST_KIT"], "serve", *arguments)
         self.url = self.output.readline().strip()
-        assert self.url, f"can't start {backend}"
+        assert self.url, f"can't serve {arguments}"
 
     def request(self, request: str) -> None:
         self.send(request)

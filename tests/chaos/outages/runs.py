@@ -80,7 +80,7 @@ class KitRun(Run[ProcessWorker]):
     """A run on a deployment of the test kit."""
 
     def __init__(self, size: str, backend: str, stack: ExitStack) -> None:
-        self.servers = stack.enter_context(closing(Servers(size, backend)))
+        self.servers = stack.enter_context(closing(Servers(size, backend.lower())))
         super().__init__(PEERS[backend], stack)
 
     def start_worker(self, library: str) -> ProcessWorker:

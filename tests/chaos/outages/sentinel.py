@@ -1,18 +1,10 @@
 """A primary, two replicas and three sentinels, whose processes a row can stop and start singly."""
 
-import os
-import signal
-import socket
-import subprocess
-import tempfile
-from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
-from pathlib import Path
-from random import randrange
 from typing import Any
 
 import redis
-from processes import wait_until
+from processes import Servers, wait_until
 
 SERVICE = "orders"
 REPLICAS = 2
@@ -22,59 +14,24 @@ SENTINELS = 3
 TIMES = {"down-after-milliseconds": 5000, "failover-timeout": 10_000}
 
 
-def reserve_port(stack: ExitStack) -> int:
-    """Returns a port that stays free while its server is down, as the test kit's `Port` does."""
-    reservation = stack.enter_context(socket.socket(type=socket.SOCK_DGRAM))
-    while True:
-        address = "127.0.0.1", randrange(12_000, 22_000)
-        with suppress(OSError), socket.create_server(address):
-            reservation.bind(address)
-            return address[1]
-
-
-def wait_for_servers(what: str, condition: Callable[[], bool]) -> None:
-    """Waits for a condition whose servers may still be down or loading."""
-
-    def holds() -> bool:
-        with suppress(redis.ConnectionError, redis.ResponseError):
-            return condition()
-        return False
-
-    wait_until(what, holds)
-
-
 class Server:
     """A Redis server or a sentinel."""
 
-    def __init__(self, stack: ExitStack, lines: list[str], *arguments: str) -> None:
-        self.port, self.arguments = reserve_port(stack), arguments
-        self.folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        lines = [f"port {self.port}", "bind 127.0.0.1", "logfile log", *lines]
-        (self.folder / "redis.conf").write_text("\n".join(lines))
-        client = redis.Redis.from_url(f"redis://127.0.0.1:{self.port}", protocol=2)
+    def __init__(self, stack: ExitStack, kit: Servers, port: int) -> None:
+        self.kit, self.port = kit, port
+        client = redis.Redis.from_url(f"redis://127.0.0.1:{port}", protocol=2)
         self.client: Any = stack.enter_context(closing(client))
-        stack.callback(self.kill)
-        self.start()
-
-    def start(self) -> None:
-        program = os.environ.get("FENCELOCK_TEST_REDIS_SERVER") or "redis-server"
-        # The server dies with this thread, even if the test is killed.
-        command = ["setpriv", "--pdeathsig", "KILL", program, "redis.conf", *self.arguments]
-        self.process = subprocess.Popen(command, cwd=self.folder)
-        wait_for_servers("a server's start", self.client.ping)
 
     def terminate(self) -> None:
         """Sends SIGTERM, after which a server saves its data and exits."""
-        self.process.send_signal(signal.SIGTERM)
+        self.kit.request(f"stop {self.port}")
 
     def start_again(self) -> None:
         """Waits for the server's exit, and starts it on the same port."""
-        wait_until("a server's exit", lambda: self.process.poll() is not None)
-        self.start()
+        self.kit.request(f"start {self.port}")
 
     def kill(self) -> None:
-        self.process.kill()
-        self.process.wait()
+        self.kit.request(f"kill {self.port}")
 
     def follows(self, primary: Server) -> bool:
         info = self.client.info("replication")
@@ -85,17 +42,12 @@ class Deployment:
     """The servers of one row. They only save their data when they exit normally."""
 
     def __init__(self, stack: ExitStack) -> None:
-        config = ['save ""', "shutdown-on-sigterm save", "repl-diskless-sync-delay 0"]
-        first = Server(stack, config)
-        config.append(f"replicaof 127.0.0.1 {first.port}")
-        self.servers = [first, *(Server(stack, config) for _ in range(REPLICAS))]
-        # A sentinel that starts earlier only finds the replicas after 10 s.
-        wait_for_servers("the replicas", lambda: all(s.follows(first) for s in self.servers[1:]))
-        config = [f"sentinel monitor {SERVICE} 127.0.0.1 {first.port} {SENTINELS // 2 + 1}"]
-        config += [f"sentinel {option} {SERVICE} {value}" for option, value in TIMES.items()]
-        self.sentinels = [Server(stack, config, "--sentinel") for _ in range(SENTINELS)]
-        hosts = ",".join(f"127.0.0.1:{sentinel.port}" for sentinel in self.sentinels)
-        self.url = f"redis-sentinel://{hosts}/{SERVICE}"
+        config = 'save ""\nshutdown-on-sigterm save\nrepl-diskless-sync-delay 0'
+        times = "\n".join(f"sentinel {option} {SERVICE} {value}" for option, value in TIMES.items())
+        kit = stack.enter_context(closing(Servers("sentinel", SERVICE, config, times)))
+        self.url, *ports = kit.url.split()
+        members = [Server(stack, kit, int(port)) for port in ports]
+        self.servers, self.sentinels = members[:-SENTINELS], members[-SENTINELS:]
         self.settle()
 
     def primary(self) -> Server:
@@ -119,10 +71,13 @@ class Deployment:
         """Waits until the sentinels know all members, and both replicas follow their primary."""
 
         def is_settled() -> bool:
-            primary = self.primary()
-            views = [sentinel.client.sentinel_master(SERVICE) for sentinel in self.sentinels]
-            known = {(it["port"], it["num-slaves"], it["num-other-sentinels"]) for it in views}
-            is_known = known == {(primary.port, REPLICAS, SENTINELS - 1)}
-            return is_known and all(replica.follows(primary) for replica in self.replicas())
+            # A server may still be down or loading.
+            with suppress(redis.ConnectionError, redis.ResponseError):
+                primary = self.primary()
+                views = [sentinel.client.sentinel_master(SERVICE) for sentinel in self.sentinels]
+                known = {(it["port"], it["num-slaves"], it["num-other-sentinels"]) for it in views}
+                is_known = known == {(primary.port, REPLICAS, SENTINELS - 1)}
+                return is_known and all(replica.follows(primary) for replica in self.replicas())
+            return False
 
-        wait_for_servers("a complete deployment", is_settled)
+        wait_until("a complete deployment", is_settled)

@@ -34,8 +34,8 @@ SECRETS = {"password": sentinels.PASSWORD, "sentinel-password": sentinels.SENTIN
 
 
 @pytest.fixture
-def redis(tmp_path: Path) -> Iterator[Deployment]:
-    with sentinels.deployment(tmp_path) as deployment:
+def redis() -> Iterator[Deployment]:
+    with sentinels.deployment() as deployment:
         yield deployment
 
 

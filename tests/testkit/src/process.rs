@@ -84,6 +84,14 @@ impl ServerProcess {
         self.is_running.store(false, Ordering::SeqCst);
     }
 
+    /// Sends SIGTERM, and doesn't wait for the exit.
+    pub fn terminate(&mut self) {
+        if !self.has_exited() {
+            kill_process(Pid::from_child(&self.child), Signal::TERM).unwrap();
+        }
+        self.is_running.store(false, Ordering::SeqCst);
+    }
+
     /// Kills the process, and starts it again with the same command.
     pub fn restart(&mut self) {
         self.kill();
@@ -97,7 +105,7 @@ impl ServerProcess {
         self.command.args(arguments);
     }
 
-    /// Returns true if the test has neither killed nor frozen the process.
+    /// Returns true if the test has neither ended nor frozen the process.
     pub fn is_running(&self) -> bool {
         self.is_running.load(Ordering::SeqCst)
     }

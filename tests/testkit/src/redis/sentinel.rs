@@ -1,7 +1,6 @@
 //! A primary with replicas and three sentinels.
 
 use std::collections::HashMap;
-use std::net::TcpStream;
 use std::process::Command;
 
 use redis::{Connection, FromRedisValue, RedisResult};
@@ -20,12 +19,7 @@ const SENTINELS: usize = 3;
 pub struct RedisSentinel {
     /// The data servers. The first one is the initial primary.
     pub servers: Vec<RedisServer>,
-    sentinels: Vec<SentinelProcess>,
-}
-
-struct SentinelProcess {
-    process: ServerProcess,
-    port: Port,
+    sentinels: Vec<Member>,
 }
 
 impl RedisSentinel {
@@ -53,24 +47,13 @@ impl RedisSentinel {
         for replica in &servers[1..] {
             replica.wait_for_replication_info("master_link_status:up");
         }
-        let start_sentinel = |_| start_with_retries(|| SentinelProcess::try_start(port, config));
-        let sentinels: Vec<_> = (0..SENTINELS).map(start_sentinel).collect();
-        for sentinel in &sentinels {
-            wait_for("sentinels that know each other and the replicas", || {
-                let info: HashMap<String, String> =
-                    query(sentinel.port.number(), &["SENTINEL", "MASTER", SERVICE]).ok()?;
-                let is_complete = info["num-other-sentinels"] == (SENTINELS - 1).to_string()
-                    && info["num-slaves"] == replicas.to_string();
-                is_complete.then_some(())
-            });
-        }
+        let sentinels = start_sentinels(SERVICE, port, replicas, config);
         RedisSentinel { servers, sentinels }
     }
 
     /// Returns a URL with all sentinels.
     pub fn url(&self) -> String {
-        let sentinels: Vec<_> = self.sentinels.iter().map(|s| s.port.host()).collect();
-        format!("redis-sentinel://{}/{SERVICE}", sentinels.join(","))
+        url(&self.sentinels, SERVICE)
     }
 
     /// Returns the sentinels' ports.
@@ -126,21 +109,107 @@ impl RedisSentinel {
     }
 }
 
-impl SentinelProcess {
-    fn try_start(primary_port: u16, extra_config: &str) -> Result<Self, EarlyExit> {
-        let (port, dir) = (Port::reserve(), DataDir::prefer_memory());
-        let config = format!(
-            "port {}\nbind 127.0.0.1\nsentinel monitor {SERVICE} 127.0.0.1 {primary_port} 2\n\
-             {extra_config}\n",
-            port.number(),
-        );
-        std::fs::write(dir.path().join("sentinel.conf"), config).unwrap();
-        let mut command = Command::new(programs::redis_server());
-        command.args(["sentinel.conf", "--sentinel"]);
-        let mut process = ServerProcess::start(command, dir);
-        process.wait_until(|| TcpStream::connect(port.host()).is_ok())?;
-        Ok(SentinelProcess { process, port })
+/// A primary, two replicas and three sentinels that only have the settings of their test.
+pub struct CustomSentinel {
+    /// The URL with all sentinels, and without passwords.
+    pub url: String,
+    /// The initial primary, the replicas and the sentinels, in this order.
+    pub members: Vec<Member>,
+}
+
+impl CustomSentinel {
+    /// Starts a deployment with these lines in the configuration files, and waits until all
+    /// sentinels know each other and the replicas.
+    pub fn start(service: &str, server_config: &str, sentinel_config: &str) -> Self {
+        const REPLICAS: usize = 2;
+        let mut members = vec![Member::start(server_config, &[])];
+        let primary = members[0].port();
+        let config = format!("{server_config}\nreplicaof 127.0.0.1 {primary}");
+        members.extend((0..REPLICAS).map(|_| Member::start(&config, &[])));
+        // A sentinel that starts earlier only finds the replicas after 10 s.
+        for replica in &members[1..] {
+            wait_for("the replicas", || {
+                let info: String = replica.query(&["INFO", "replication"]).ok()?;
+                info.find("master_link_status:up")
+            });
+        }
+        let sentinels = start_sentinels(service, primary, REPLICAS, sentinel_config);
+        let url = url(&sentinels, service);
+        members.extend(sentinels);
+        CustomSentinel { url, members }
     }
+}
+
+/// A server or a sentinel with a configuration file, in which it keeps its role across a restart.
+pub struct Member {
+    /// The process, which a test can terminate or kill.
+    pub process: ServerProcess,
+    port: Port,
+    password: Option<String>,
+}
+
+impl Member {
+    fn start(config: &str, arguments: &[&str]) -> Self {
+        let password = config.lines().find_map(|line| line.strip_prefix("requirepass "));
+        start_with_retries(|| {
+            let (port, dir) = (Port::reserve(), DataDir::prefer_memory());
+            let config = format!("port {}\nbind 127.0.0.1\n{config}\n", port.number());
+            std::fs::write(dir.path().join("redis.conf"), config).unwrap();
+            let mut command = Command::new(programs::redis_server());
+            command.arg("redis.conf").args(arguments);
+            let password = password.map(|password| password.trim_matches('"').to_owned());
+            let mut member = Member { process: ServerProcess::start(command, dir), port, password };
+            member.wait_until_ready().map(|()| member)
+        })
+    }
+
+    /// Returns the TCP port.
+    pub fn port(&self) -> u16 {
+        self.port.number()
+    }
+
+    /// Waits for the exit of the process, and starts it again on the same port.
+    pub fn start_again(&mut self) {
+        wait_for("a server's exit", || self.process.check_alive().err());
+        self.process.restart();
+        self.wait_until_ready().unwrap();
+    }
+
+    fn wait_until_ready(&mut self) -> Result<(), EarlyExit> {
+        wait_for("a server's start", || match self.query::<()>(&["PING"]) {
+            Ok(()) => Some(Ok(())),
+            Err(_) => self.process.check_alive().err().map(Err),
+        })
+    }
+
+    fn query<T: FromRedisValue>(&self, command: &[&str]) -> RedisResult<T> {
+        let mut connection = redis::Client::open(("127.0.0.1", self.port()))?.get_connection()?;
+        if let Some(password) = &self.password {
+            redis::cmd("AUTH").arg(password).exec(&mut connection)?;
+        }
+        redis::Cmd::new().arg(command).query(&mut connection)
+    }
+}
+
+/// Starts the sentinels, and waits until they know each other and the replicas.
+fn start_sentinels(service: &str, primary: u16, replicas: usize, config: &str) -> Vec<Member> {
+    let config = format!("sentinel monitor {service} 127.0.0.1 {primary} 2\n{config}");
+    let sentinels = Vec::from_iter((0..SENTINELS).map(|_| Member::start(&config, &["--sentinel"])));
+    for sentinel in &sentinels {
+        wait_for("sentinels that know each other and the replicas", || {
+            let info: HashMap<String, String> =
+                sentinel.query(&["SENTINEL", "MASTER", service]).ok()?;
+            let is_complete = info["num-other-sentinels"] == (SENTINELS - 1).to_string()
+                && info["num-slaves"] == replicas.to_string();
+            is_complete.then_some(())
+        });
+    }
+    sentinels
+}
+
+fn url(sentinels: &[Member], service: &str) -> String {
+    let hosts = Vec::from_iter(sentinels.iter().map(|sentinel| sentinel.port.host()));
+    format!("redis-sentinel://{}/{service}", hosts.join(","))
 }
 
 /// Returns the lines that make sentinels replace a primary within about a second.

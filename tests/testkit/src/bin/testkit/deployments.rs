@@ -6,6 +6,7 @@ use std::time::Duration;
 use fencelock_testkit::mongodb::MongoReplicaSet;
 use fencelock_testkit::process::wait_for;
 use fencelock_testkit::proxy::{Direction, Fault, Proxy};
+use fencelock_testkit::redis::sentinel::CustomSentinel;
 use fencelock_testkit::redis::{RedisCluster, RedisSentinel, RedisServer, SECOND_PORT};
 use fencelock_testkit::zookeeper::ZooKeeperEnsemble;
 use fencelock_testkit::{CertificateAuthority, Port};
@@ -103,6 +104,21 @@ fn serve_sentinel() -> ExitCode {
             wait_for("a new primary", || (deployment.primary() != old).then_some(()));
         }
         other => panic!("unknown request {other:?}; expected kill or set OPTION VALUE"),
+    })
+}
+
+/// Serves a Sentinel deployment whose processes a test can end and start one by one.
+pub(crate) fn serve_custom_sentinel(service: &str, servers: &str, sentinels: &str) -> ExitCode {
+    let CustomSentinel { url, mut members } = CustomSentinel::start(service, servers, sentinels);
+    let ports = Vec::from_iter(members.iter().map(|member| member.port().to_string()));
+    serve(&format!("{url} {}", ports.join(" ")), |request| {
+        let index = |port| ports.iter().position(|it| it == port).expect("unknown port");
+        match request {
+            ["stop", port] => members[index(port)].process.terminate(),
+            ["kill", port] => members[index(port)].process.kill(),
+            ["start", port] => members[index(port)].start_again(),
+            other => panic!("unknown request {other:?}; expected stop, kill or start, and a port"),
+        }
     })
 }
 

@@ -22,6 +22,7 @@ use signal_hook::iterator::Signals;
 const USAGE: &str = "\
 usage: testkit run SERVICE[,SERVICE...] COMMAND [ARGUMENT...]
        testkit serve redis [sentinel|cluster|tls]
+       testkit serve sentinel NAME SERVER_CONFIG SENTINEL_CONFIG
        testkit serve proxy PORT
        testkit serve single|replicated redis|mongodb|zookeeper
 
@@ -36,6 +37,9 @@ serve  Starts a server for one test, and prints its URL. Each input line is a re
        Redis takes `freeze`, `thaw` and `restart`. The proxy stands in front of the Redis at this
        port, and takes `delay MILLISECONDS`, `cut` and `heal`.
        Sentinel (with the password `sesame`), the cluster and the TLS server take no requests.
+       `serve sentinel` starts a primary, two replicas and three sentinels with these lines in
+       their configuration files, and prints their ports in that order after the URL. It takes
+       `stop PORT` (SIGTERM), `kill PORT`, and `start PORT`, which first waits for the exit.
        A single server takes `freeze`, `thaw`, `delay MILLISECONDS` for its replies, and
        `close SECONDS` for connections that idle so long.
        Replicated servers have their default election times. `kill` ends the leader, and waits for
@@ -54,6 +58,11 @@ fn main() -> ExitCode {
         [verb, service] if verb == "serve" && service == "redis" => serve_redis(),
         [verb, service, kind] if verb == "serve" && service == "redis" => {
             deployments::serve_redis(&kind.to_string_lossy())
+        }
+        [verb, kind, name, servers, sentinels] if verb == "serve" && kind == "sentinel" => {
+            let [name, servers, sentinels] =
+                [name, servers, sentinels].map(|it| it.to_string_lossy());
+            deployments::serve_custom_sentinel(&name, &servers, &sentinels)
         }
         [verb, service, port] if verb == "serve" && service == "proxy" => {
             serve_proxy(port.to_string_lossy().parse().expect("PORT must be a number"))
