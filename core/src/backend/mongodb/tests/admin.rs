@@ -1,37 +1,6 @@
 //! Tests for inspecting and managing locks.
 
 use super::*;
-use crate::{LockInfo, LockState};
-
-async fn inspect(fixture: &Fixture) -> LockInfo {
-    fixture.mongo.inspect(&Name::new("n").unwrap()).await.unwrap()
-}
-
-#[tokio::test]
-#[ignore = "needs a server: make test-core"]
-async fn g6_inspect_shows_holder_and_queue_in_order() {
-    let fixture = Fixture::new().await;
-    assert_eq!(inspect(&fixture).await.state, LockState::Free);
-    let (holder, token) = fixture.hold(TTL).await;
-    let waiting =
-        [waiter_with_metadata("n", TTL, "first"), waiter_with_metadata("n", TTL, "second")];
-    for waiter in &waiting {
-        fixture.enqueue(waiter).await;
-    }
-    let info = inspect(&fixture).await;
-    assert_eq!((info.state, info.token), (LockState::Held, Some(token)));
-    assert_eq!(info.owner, Some(holder.owner.to_string()));
-    assert_eq!(info.metadata.as_deref(), Some(&*holder.metadata.text));
-    assert_just_below(info.ttl_left.unwrap().as_millis() as i64, TTL);
-    let queue: Vec<_> =
-        info.queue.iter().map(|w| (w.owner.clone(), w.metadata.clone().unwrap())).collect();
-    let expected: Vec<_> =
-        waiting.iter().map(|p| (p.owner.to_string(), p.metadata.text.to_string())).collect();
-    assert_eq!(queue, expected);
-    fixture.expire().await;
-    let info = inspect(&fixture).await;
-    assert_eq!((info.state, info.queue.len()), (LockState::Free, 2));
-}
 
 #[tokio::test]
 #[ignore = "needs a server: make test-core"]

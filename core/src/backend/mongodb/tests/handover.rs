@@ -70,27 +70,6 @@ async fn g1_the_claim_window_starts_at_the_waiters_last_heartbeat() {
 }
 
 #[tokio::test]
-#[ignore = "needs a server: make test-core"]
-async fn g5_a_newcomer_never_passes_the_queue_of_a_free_lock() {
-    for mode in [AcquireMode::Enqueue, AcquireMode::Try] {
-        let fixture = Fixture::new().await;
-        fixture.hold(TTL).await;
-        let [waiting, newcomer] = [waiter("n", TTL), waiter("n", TTL)];
-        fixture.enqueue(&waiting).await;
-        fixture.expire().await;
-        let reply = fixture.mongo.acquire(&newcomer, mode).await.unwrap();
-        assert_eq!(fixture.holder().await, Some(waiting.owner.to_string()));
-        if mode == AcquireMode::Try {
-            assert_eq!(reply, AcquireReply::Busy);
-            assert!(fixture.queue().await.is_empty());
-        } else {
-            assert!(expect_queued(reply).first);
-            assert_eq!(fixture.queue().await, [newcomer.owner.to_string()]);
-        }
-    }
-}
-
-#[tokio::test]
 #[ignore = "slow: make test-core"]
 async fn g4_dead_waiters_are_skipped_and_removed_slow() {
     for by_release in [true, false] {

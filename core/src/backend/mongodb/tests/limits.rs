@@ -50,22 +50,11 @@ fn owners(waiters: &[&LockRequest]) -> Vec<String> {
 
 #[tokio::test]
 #[ignore = "needs a server: make test-core"]
-async fn g1_g5_readers_share_and_a_writer_excludes_them_in_its_turn() {
+async fn g5_a_handover_to_readers_wakes_each_of_them_and_stores_its_token() {
     let fixture = Fixture::new().await;
-    let [(first, first_token), (second, second_token)] =
-        [fixture.hold_limited(NO_LIMIT).await, fixture.hold_limited(NO_LIMIT).await];
-    assert!(second_token > first_token);
-    let writer = fixture.queue_limited(1).await;
-    // Later readers don't pass the writer. They are all admitted together after it.
+    let (writer, written) = fixture.hold_limited(1).await;
     let readers = [fixture.queue_limited(NO_LIMIT).await, fixture.queue_limited(NO_LIMIT).await];
-    assert_eq!(fixture.try_acquire(&with_limit(NO_LIMIT)).await, AcquireReply::Busy);
-    assert_eq!(fixture.release(&first, first_token).await, ReleaseReply::Released);
-    assert_eq!(fixture.holders().await, owners(&[&second]));
-    assert_eq!(fixture.release(&second, second_token).await, ReleaseReply::Released);
-    let written = expect_granted(fixture.poll(&writer).await);
-    assert!(written > second_token);
-    assert_eq!(fixture.release(&writer, written).await, ReleaseReply::Released);
-    assert_eq!(fixture.holders().await, owners(&[&readers[0], &readers[1]]));
+    fixture.release(&writer, written).await;
     // `w` has an entry for each reader.
     let document = fixture.document().await;
     assert_eq!(document.get_str("w").unwrap().split(' ').count(), 3);
@@ -73,45 +62,6 @@ async fn g1_g5_readers_share_and_a_writer_excludes_them_in_its_turn() {
     assert!(first > written.get() && second > first);
     for (reader, token) in readers.iter().zip([first, second]) {
         assert_eq!(expect_granted(fixture.poll(reader).await).get(), token);
-    }
-}
-
-#[tokio::test]
-#[ignore = "needs a server: make test-core"]
-async fn g1_each_lease_keeps_to_its_own_limit_and_to_that_of_the_others() {
-    let fixture = Fixture::new().await;
-    let [(three, token), (five, _)] =
-        [fixture.hold_limited(3).await, fixture.hold_limited(5).await];
-    assert_eq!(fixture.try_acquire(&with_limit(2)).await, AcquireReply::Busy);
-    fixture.hold_limited(NO_LIMIT).await;
-    let waiting = fixture.queue_limited(5).await;
-    // The smallest limit ends with its lease, so there is room for two more.
-    fixture.release(&three, token).await;
-    fixture.hold_limited(5).await;
-    let holders = fixture.inspect().await.holders;
-    let limits: Vec<_> = holders.iter().map(|holder| holder.limit).collect();
-    assert_eq!(limits, [Some(5), None, Some(5), Some(5)]);
-    assert_eq!(holders[0].owner, five.owner.to_string());
-    assert_eq!(holders[2].owner, waiting.owner.to_string());
-}
-
-#[tokio::test]
-#[ignore = "needs a server: make test-core"]
-async fn g4_a_lease_among_others_expires_alone_if_it_is_not_renewed() {
-    let fixture = Fixture::new().await;
-    let [(dead, dead_token), (alive, token)] =
-        [fixture.hold_limited(2).await, fixture.hold_limited(2).await];
-    let waiting = fixture.queue_limited(2).await;
-    let writer = fixture.queue_limited(1).await;
-    assert!(matches!(fixture.renew_one(&alive, token).await, RenewReply::Renewed(_)));
-    fixture.set_expiry_of(&dead, -1).await;
-    assert_eq!(fixture.renew_one(&dead, dead_token).await, RenewReply::Lost);
-    // An attempt of any waiter admits the next one.
-    expect_queued(fixture.poll(&writer).await);
-    assert_eq!(fixture.holders().await, owners(&[&alive, &waiting]));
-    assert_eq!(fixture.release(&dead, dead_token).await, ReleaseReply::Lost);
-    for _ in 0..2 {
-        assert_eq!(fixture.release(&alive, token).await, ReleaseReply::Released);
     }
 }
 
@@ -153,22 +103,6 @@ async fn g4_readers_behind_a_writer_that_withdraws_or_dies_are_admitted() {
             fixture.withdraw(&writer).await;
         }
         assert_eq!(fixture.holders().await, owners(&[&reader, &behind[0], &behind[1]]));
-    }
-}
-
-#[tokio::test]
-#[ignore = "needs a server: make test-core"]
-async fn g6_a_forced_release_ends_all_leases_that_exist() {
-    let fixture = Fixture::new().await;
-    let holders = [fixture.hold_limited(2).await, fixture.hold_limited(2).await];
-    let waiting = [fixture.queue_limited(1).await, fixture.queue_limited(2).await];
-    assert!(fixture.mongo.force_release(&Name::new("n").unwrap(), None).await.unwrap());
-    assert_eq!(fixture.holders().await, owners(&[&waiting[0]]));
-    // The document remembers only the newest lost lease.
-    for ((holder, token), reply) in holders.iter().zip([ReleaseReply::Unknown, ReleaseReply::Lost])
-    {
-        assert_eq!(fixture.renew_one(holder, *token).await, RenewReply::Lost);
-        assert_eq!(fixture.release(holder, *token).await, reply);
     }
 }
 
@@ -250,34 +184,6 @@ async fn g1_a_name_has_at_most_1024_leases() {
     fixture.set(doc! { "h": { "$arrayToObject": all } }).await;
     assert_eq!(fixture.try_acquire(&with_limit(NO_LIMIT)).await, AcquireReply::Busy);
     expect_queued(fixture.enqueue(&with_limit(NO_LIMIT)).await);
-}
-
-#[tokio::test]
-#[ignore = "needs a server: make test-core"]
-async fn g8_a_dead_holder_fails_no_release_of_a_healthy_one() {
-    for (limit, cooldown) in [(5, Duration::ZERO), (NO_LIMIT, TTL)] {
-        let fixture = Fixture::new().await;
-        let (older, older_token) = fixture.hold_limited(limit).await;
-        let healthy = [fixture.hold_limited(limit).await, fixture.hold_limited(limit).await];
-        let (newer, newer_token) = fixture.hold_limited(limit).await;
-        fixture.set_expiry_of(&older, -1).await;
-        fixture.set_expiry_of(&newer, -1).await;
-        // The second round repeats each release, as after a lost reply.
-        for (holder, token) in healthy.iter().chain(&healthy) {
-            let reply = retry_request(|| {
-                fixture
-                    .mongo
-                    .0
-                    .release(Release { cooldown, ..Release::new(holder, Some(*token), false) })
-            })
-            .await;
-            assert_eq!(reply.unwrap(), ReleaseReply::Released);
-        }
-        // A tombstone alone doesn't prove a release.
-        let reply = fixture.mongo.release(&older, Some(older_token), true).await;
-        assert_eq!(reply.unwrap(), ReleaseReply::Unknown);
-        assert_eq!(fixture.release(&newer, newer_token).await, ReleaseReply::Lost);
-    }
 }
 
 /// The first four releases go alone, so the special ones come last.

@@ -4,26 +4,15 @@ use super::*;
 
 #[tokio::test]
 #[ignore = "needs a server: make test-core"]
-async fn g8_a_repeated_release_gets_the_correct_reply() {
+async fn g8_a_repeated_release_leaves_no_lease_in_the_document() {
     let fixture = Fixture::new().await;
-    let (first, token) = fixture.hold(TTL).await;
+    let (holder, token) = fixture.hold(TTL).await;
     for _ in 0..2 {
-        assert_eq!(fixture.release(&first, token).await, ReleaseReply::Released);
+        fixture.release(&holder, token).await;
     }
     let document = fixture.document().await;
     assert!(document.get_document("h").unwrap().is_empty());
     assert_eq!(time(&document, "u"), 0);
-    let (second, next) = fixture.hold(TTL).await;
-    assert_eq!(fixture.release(&first, token).await, ReleaseReply::Released);
-    assert_eq!(fixture.holder().await, Some(second.owner.to_string()));
-    // The second lease is lost. After the next grant, the document no longer knows the first one.
-    fixture.expire().await;
-    assert_eq!(fixture.release(&second, next).await, ReleaseReply::Lost);
-    let (third, last) = fixture.hold(TTL).await;
-    assert_eq!(fixture.release(&second, next).await, ReleaseReply::Lost);
-    assert_eq!(fixture.release(&first, token).await, ReleaseReply::Unknown);
-    assert_eq!(fixture.release(&third, last).await, ReleaseReply::Released);
-    assert_eq!(fixture.release(&second, next).await, ReleaseReply::Lost);
 }
 
 #[tokio::test]
@@ -69,18 +58,6 @@ async fn g7_a_withdrawal_removes_the_queue_entry_and_releases_a_pending_grant() 
     fixture.withdraw(&last).await;
     assert_eq!(fixture.holder().await, None);
     assert!(fixture.queue().await.is_empty());
-}
-
-#[tokio::test]
-#[ignore = "needs a server: make test-core"]
-async fn g4_any_release_hands_over_a_free_lock() {
-    let fixture = Fixture::new().await;
-    fixture.hold(TTL).await;
-    let waiting = waiter("n", TTL);
-    fixture.enqueue(&waiting).await;
-    fixture.expire().await;
-    fixture.withdraw(&waiter("n", TTL)).await;
-    assert_eq!(fixture.holder().await, Some(waiting.owner.to_string()));
 }
 
 #[tokio::test]

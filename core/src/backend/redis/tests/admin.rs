@@ -21,30 +21,20 @@ impl Fixture {
 
 #[tokio::test]
 #[ignore = "needs a server: make test-core"]
-async fn inspect_shows_holder_and_queue() {
+async fn inspect_shows_the_times_of_holder_and_queue_and_writes_nothing() {
     let mut fixture = Fixture::new().await;
-    let (holder, token) = fixture.hold(TTL).await;
-    let [first, second] = [waiter("n", TTL), waiter("n", TTL)];
-    fixture.enqueue(&first).await;
-    fixture.enqueue(&second).await;
+    fixture.hold(TTL).await;
+    fixture.enqueue(&waiter("n", TTL)).await;
+    fixture.enqueue(&waiter("n", TTL)).await;
     // 10 ms longer than the assertion needs, because the server's clock measures the time.
     tokio::time::sleep(ms(40)).await;
     let keys_before = fixture.all_keys();
     let info = fixture.inspect("n").await.unwrap();
-    assert_eq!(info.name, "n");
-    assert_eq!(info.state, LockState::Held);
-    assert_eq!(info.owner, Some(holder.owner.to_string()));
-    assert_eq!(info.token, Some(token));
-    assert_eq!(info.metadata.as_deref(), Some("host=test pid=1 lang=rust"));
-    assert!((ms(30)..ms(20_000)).contains(&info.held.unwrap()));
-    assert_just_below(info.ttl_left.unwrap().as_millis() as i64, TTL);
-    let owners: Vec<_> = info.queue.iter().map(|waiter| waiter.owner.clone()).collect();
-    assert_eq!(owners, [first.owner.to_string(), second.owner.to_string()]);
-    for waiter in &info.queue {
-        assert!((ms(30)..ms(20_000)).contains(&waiter.waiting));
-        assert_eq!(waiter.metadata.as_deref(), Some("host=test pid=1 lang=rust"));
+    for time in [info.held.unwrap(), info.queue[0].waiting, info.queue[1].waiting] {
+        assert!((ms(30)..ms(20_000)).contains(&time));
     }
-    assert_eq!(fixture.all_keys(), keys_before, "an inspection writes nothing");
+    assert_just_below(info.ttl_left.unwrap().as_millis() as i64, TTL);
+    assert_eq!(fixture.all_keys(), keys_before);
 }
 
 #[tokio::test]

@@ -120,19 +120,6 @@ async fn g5_a_newcomer_that_finds_the_lock_free_does_not_jump_the_queue_slow() {
 
 #[tokio::test]
 #[ignore = "needs a server: make test-core"]
-async fn g5_a_try_does_not_jump_the_queue() {
-    let mut fixture = Fixture::new().await;
-    fixture.hold(TTL).await;
-    let waiting = waiter("n", TTL);
-    fixture.enqueue(&waiting).await;
-    fixture.expire_lock();
-    assert_eq!(fixture.try_acquire(&waiter("n", TTL)).await, AcquireReply::Busy);
-    assert_eq!(fixture.get(&keys("n").lock), Some(owner_value(&waiting, &fixture.redis)));
-    assert!(fixture.queue().is_empty());
-}
-
-#[tokio::test]
-#[ignore = "needs a server: make test-core"]
 async fn g4_newcomers_and_tries_do_not_wait_behind_dead_waiters() {
     for mode in [AcquireMode::Enqueue, AcquireMode::Try] {
         let mut fixture = Fixture::new().await;

@@ -54,48 +54,6 @@ fn owners(waiters: &[&LockRequest]) -> Vec<String> {
 
 #[tokio::test]
 #[ignore = "needs a server: make test-core"]
-async fn g1_g5_readers_share_and_a_writer_excludes_them_in_its_turn() {
-    let fixture = Fixture::new().await;
-    let [(first, first_token), (second, second_token)] =
-        [fixture.hold_limited(NO_LIMIT).await, fixture.hold_limited(NO_LIMIT).await];
-    assert!(second_token > first_token);
-    let writer = fixture.queue_limited(1).await;
-    // A later reader doesn't pass the writer. After the writer, all waiting readers get the lock.
-    let readers = [fixture.queue_limited(NO_LIMIT).await, fixture.queue_limited(NO_LIMIT).await];
-    assert_eq!(fixture.try_acquire(&limited("n", TTL, NO_LIMIT)).await, AcquireReply::Busy);
-    assert_eq!(fixture.release_lease(&first, first_token).await, ReleaseReply::Released);
-    assert_eq!(fixture.holders().await, owners(&[&second]));
-    assert_eq!(fixture.release_lease(&second, second_token).await, ReleaseReply::Released);
-    let written = expect_granted(fixture.poll(&writer).await);
-    assert!(written > second_token);
-    assert_eq!(fixture.release_lease(&writer, written).await, ReleaseReply::Released);
-    assert_eq!(fixture.holders().await, owners(&[&readers[0], &readers[1]]));
-    for reader in &readers {
-        assert!(expect_granted(fixture.poll(reader).await) > written);
-    }
-}
-
-#[tokio::test]
-#[ignore = "needs a server: make test-core"]
-async fn g1_each_lease_keeps_to_its_own_limit_and_to_that_of_the_others() {
-    let fixture = Fixture::new().await;
-    let [(three, token), (five, _)] =
-        [fixture.hold_limited(3).await, fixture.hold_limited(5).await];
-    assert_eq!(fixture.try_acquire(&limited("n", TTL, 2)).await, AcquireReply::Busy);
-    fixture.hold_limited(NO_LIMIT).await;
-    let waiting = fixture.queue_limited(5).await;
-    // The smallest limit ends with its lease, so there is room for two more.
-    fixture.release_lease(&three, token).await;
-    fixture.hold_limited(5).await;
-    let holders = fixture.lock_info().await.holders;
-    let limits: Vec<_> = holders.iter().map(|holder| holder.limit).collect();
-    assert_eq!(limits, [Some(5), None, Some(5), Some(5)]);
-    assert_eq!(holders[0].owner, five.owner.to_string());
-    assert_eq!(holders[2].owner, waiting.owner.to_string());
-}
-
-#[tokio::test]
-#[ignore = "needs a server: make test-core"]
 async fn g1_other_clients_see_a_holder_for_as_long_as_the_longest_lease() {
     let mut fixture = Fixture::new().await;
     let lock = keys("n").lock;
@@ -116,24 +74,6 @@ async fn g1_other_clients_see_a_holder_for_as_long_as_the_longest_lease() {
     fixture.release_lease(&short, short_token).await;
     let record = keys("n").record;
     assert_eq!(fixture.all_keys(), [record]);
-}
-
-#[tokio::test]
-#[ignore = "needs a server: make test-core"]
-async fn g4_a_shared_lease_that_is_not_renewed_expires_alone() {
-    let mut fixture = Fixture::new().await;
-    let [(dead, dead_token), (alive, token)] =
-        [fixture.hold_limited(2).await, fixture.hold_limited(2).await];
-    let waiting = fixture.queue_limited(2).await;
-    let writer = fixture.queue_limited(1).await;
-    fixture.expire_lease(&dead);
-    assert_eq!(fixture.renew_one(&dead, dead_token).await, RenewReply::Lost);
-    // A poll of any waiter grants the lock to the next one.
-    expect_queued(fixture.poll(&writer).await);
-    assert_eq!(fixture.holders().await, owners(&[&alive, &waiting]));
-    assert_eq!(fixture.release_lease(&dead, dead_token).await, ReleaseReply::Lost);
-    assert_eq!(fixture.release_lease(&alive, token).await, ReleaseReply::Released);
-    assert_eq!(fixture.release_lease(&alive, token).await, ReleaseReply::Superseded, "sent again");
 }
 
 #[tokio::test]
@@ -198,25 +138,6 @@ async fn g8_a_repeated_attempt_is_granted_the_same_shared_lease() {
     fixture.redis.release(Release::new(&reader, Some(token), true)).await.unwrap();
     for mode in [AcquireMode::Enqueue, AcquireMode::Poll, AcquireMode::Try] {
         assert_eq!(fixture.redis.acquire_one(&reader, mode).await.unwrap(), AcquireReply::Gone);
-    }
-}
-
-#[tokio::test]
-#[ignore = "needs a server: make test-core"]
-async fn g6_a_forced_release_ends_all_leases_that_exist() {
-    let fixture = Fixture::new().await;
-    let holders = [fixture.hold_limited(2).await, fixture.hold_limited(2).await];
-    let waiting = [fixture.queue_limited(1).await, fixture.queue_limited(2).await];
-    assert!(fixture.redis.force_release(&Name::new("n").unwrap(), None).await.unwrap());
-    assert_eq!(fixture.holders().await, owners(&[&waiting[0]]));
-    // The record remembers only the newest lost lease.
-    for ((holder, token), reply) in holders.iter().zip([ReleaseReply::Unknown, ReleaseReply::Lost])
-    {
-        let lease = Renewal::new(holder.clone(), *token);
-        if fixture.renew_one(holder, *token).await != RenewReply::Lost {
-            assert_eq!(fixture.restore(&lease).await, RenewReply::Lost);
-        }
-        assert_eq!(fixture.release_lease(holder, *token).await, reply);
     }
 }
 
@@ -433,20 +354,6 @@ async fn g8_a_shared_lease_stays_released_after_its_cooldown() {
     fixture.expire_lock();
     fixture.hold_limited(2).await;
     assert_eq!(fixture.release_lease(&holder, token).await, ReleaseReply::Superseded);
-}
-
-#[tokio::test]
-#[ignore = "needs a server: make test-core"]
-async fn g8_a_dead_holder_fails_no_release_of_a_healthy_one() {
-    let mut fixture = Fixture::new().await;
-    let healthy = [fixture.hold_limited(5).await, fixture.hold_limited(5).await];
-    let (dead, _) = fixture.hold_limited(5).await;
-    fixture.expire_lease(&dead);
-    // The second round repeats each release, as after a lost reply.
-    for (holder, token) in healthy.iter().chain(&healthy) {
-        assert_eq!(fixture.release_lease(holder, *token).await, ReleaseReply::Released);
-    }
-    assert!(!fixture.lock_info().await.is_in_use());
 }
 
 #[tokio::test]

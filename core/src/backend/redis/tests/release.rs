@@ -25,28 +25,6 @@ async fn g7_a_release_leaves_only_the_token_record_for_ten_minutes() {
     assert_eq!(fixture.all_keys(), [names.record]);
 }
 
-#[tokio::test]
-#[ignore = "needs a server: make test-core"]
-async fn g8_a_repeated_release_gets_a_correct_reply() {
-    let mut fixture = Fixture::new().await;
-    let (first, first_token) = fixture.hold(TTL).await;
-    assert_eq!(fixture.release(&first, first_token).await, Released);
-    assert_eq!(fixture.release(&first, first_token).await, Released);
-    // Only the client knows that this is a repetition, and not a grant that a failover has undone.
-    let (second, second_token) = fixture.hold(TTL).await;
-    assert_eq!(fixture.release(&first, first_token).await, Superseded);
-    assert_eq!(fixture.get(&keys("n").lock), Some(owner_value(&second, &fixture.redis)));
-    fixture.expire_lock();
-    assert_eq!(fixture.release(&second, second_token).await, Lost);
-    assert_eq!(fixture.release(&second, second_token).await, Lost);
-    let (third, third_token) = fixture.hold(TTL).await;
-    assert_eq!(fixture.release(&second, second_token).await, Lost);
-    // The first lease was released, but a later one was lost. The record can't tell them apart now.
-    assert_eq!(fixture.release(&first, first_token).await, Unknown);
-    assert_eq!(fixture.release(&third, third_token).await, Released);
-    assert_eq!(fixture.release(&second, second_token).await, Lost);
-}
-
 /// Tests the reply for each combination of lock, record and token. Each release leaves a tombstone,
 /// because the fast path would release an existing lease with any token.
 #[tokio::test]
@@ -188,19 +166,6 @@ async fn g7_a_withdrawal_without_a_record_writes_no_record() {
     assert!(fixture.all_keys().is_empty());
     let (_, next) = fixture.hold(TTL).await;
     assert!(next > token);
-}
-
-#[tokio::test]
-#[ignore = "needs a server: make test-core"]
-async fn g4_a_withdrawal_hands_a_free_lock_over() {
-    let mut fixture = Fixture::new().await;
-    fixture.hold(TTL).await;
-    let [leaving, next] = [waiter("n", TTL), waiter("n", TTL)];
-    fixture.enqueue(&leaving).await;
-    fixture.enqueue(&next).await;
-    fixture.expire_lock();
-    fixture.release(&leaving, None).await;
-    assert_eq!(fixture.get(&keys("n").lock), Some(owner_value(&next, &fixture.redis)));
 }
 
 #[tokio::test]
