@@ -290,6 +290,45 @@ test("g11: a kept tx doesn't join its connection's next transaction", async (t) 
   })
 })
 
+test("g11: a kept tx is rejected in the context of its connection's next user", async (t) => {
+  const { url, client, lock } = await shop(t, 'postgresql')
+  const pool = openPool(url, 1)
+  t.after(() => pool.end())
+  const kept = await lock.transaction(pool, (tx) => [tx])
+  const late = () => client.lock('b').transaction(kept[0], notEntered)
+  await lock.transaction(pool, async () => {
+    await assert.rejects(late(), /body that still runs/)
+    await assert.rejects(asOtherCaller(late), /body that still runs/)
+  })
+})
+
+test("g11: an adapter's reused tx only joins in its body's context", async (t) => {
+  const found = await shop(t, 'postgresql')
+  const [plain, tx] = [plainAdapter(found), {}]
+  const begin = (work) =>
+    plain.begin((connection) =>
+      work(Object.assign(tx, { query: connection.query.bind(connection) })),
+    )
+  await found.lock.transaction({ ...plain, begin }, () => {})
+  await found.lock.transaction({ ...plain, begin }, async () => {
+    const nested = (body) => found.client.lock('b').transaction(tx, body)
+    await assert.rejects(
+      asOtherCaller(() => nested(notEntered)),
+      /AsyncResource.bind/,
+    )
+    await nested(buy)
+  })
+  assert.equal(await found.sold(), 1)
+})
+
+test("g11: a body's lease joins its own transaction from within a separate one", async (t) => {
+  const { pool, client, lock } = await shop(t, 'postgresql')
+  await lock.transaction(pool, async (tx, lease) => {
+    const isOuter = () => lease.transaction(pool, (inner) => inner === tx, { timeout: 5000 })
+    assert.equal(await client.lock('b').transaction(pool, isOuter, { separate: true }), true)
+  })
+})
+
 test('a call that passes tx can neither re-enter nor run separately', async (t) => {
   const { pool, client, lock } = await shop(t, 'postgresql')
   await lock.transaction(pool, async (tx, lease) => {

@@ -21,9 +21,12 @@ const HINT =
 /** Runs a call that passes a pool or an adapter. */
 function runNested(call) {
   const { source, adapter, enclosing, separate } = call
-  const parent = enclosing.find(
+  const blocks = enclosing.filter(
     (block) => block.acceptsCalls && block.transaction.adapter.key === adapter.key,
   )
+  // A separate transaction can lie between the call and the body whose lease it uses.
+  const own = blocks.find((block) => block.leases.includes(source.lease))
+  const parent = blocks.find((block) => !own || block.transaction === own.transaction)
   if (separate || !parent || mustWait(source, enclosing, parent)) return runSeparately(call)
   if (enclosing.some((block) => block.leases.includes(source.lease))) return join(call, parent)
   throw new InvalidArgumentError(
