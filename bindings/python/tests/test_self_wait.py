@@ -95,6 +95,22 @@ def test_a_task_that_may_have_passed_its_lease_on_waits_and_warns_once(
     assert caplog.text.count("this task waits for a lock that it holds") == 1
 
 
+def test_a_task_waits_for_the_generator_that_it_has_left(client: Client, name: str) -> None:
+    async def rows() -> AsyncIterator[int]:
+        async with client.lock(name):
+            yield 1
+            yield 2
+
+    async def main() -> bool:
+        async for _ in rows():
+            break
+        # asyncio closes the generator in a task of its own.
+        async with client.lock(name) as lease:
+            return lease.held
+
+    assert asyncio.run(asyncio.wait_for(main(), HANG_TIMEOUT))
+
+
 def test_a_task_waits_for_another_task_without_a_warning(
     client: Client, name: str, caplog: pytest.LogCaptureFixture
 ) -> None:
