@@ -67,8 +67,13 @@ const PROCESSES: &[(&str, &str)] = &[
         "all processes of the job get TERM and CONT, and KILL after --grace.",
     ),
     (
+        "When renewals fail",
+        "the job gets TERM one --grace before the lease expires, but at most a sixth of --ttl \
+         before, and KILL when it expires.",
+    ),
+    (
         "At --max-hold",
-        "the job is stopped in the same way, but the lock stays held until the job has ended.",
+        "the job is stopped as after a loss, but the lock stays held until the job has ended.",
     ),
     ("When the command ends normally", "the lock is released, and background processes continue."),
     (

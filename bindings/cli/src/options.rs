@@ -113,7 +113,7 @@ pub(crate) struct WaitOptions {
     nonblock: bool,
 
     /// Fail if the lock is not acquired within SECS. 0.5 is half a second, and 0 is the same as -n.
-    /// That includes the wait for an unreachable server, which ends with exit code 69
+    /// An unreachable server gets at least 5 s, and then gives exit code 69
     #[arg(short, long, visible_alias = "timeout", value_name = "SECS", value_parser = time::parse, allow_hyphen_values = true)]
     wait: Option<Duration>,
 

@@ -63,7 +63,7 @@ async fn acquire_and_run(
             return Err(error);
         }
     };
-    let term_lead = term_lead(options, &lease);
+    let term_lead = term_lead(options);
     let must_stop = async || match max_hold_end {
         Some(end) => drop(timeout_at(end, expires_within(&lease, term_lead)).await),
         None => drop(expires_within(&lease, term_lead).await),
@@ -95,22 +95,29 @@ async fn acquire_and_run(
 }
 
 /// Returns the time before the deadline at which the job gets TERM, which Windows lacks.
-fn term_lead(options: &Run, lease: &Lease) -> Duration {
+fn term_lead(options: &Run) -> Duration {
     let grace = if cfg!(windows) { Duration::ZERO } else { options.grace };
-    // A session of ZooKeeper can be much shorter than the ttl, and the time left shows that.
-    grace.max(KILL_LEAD).min(options.ttl / 6).min(lease.remaining() / 4)
+    grace.max(KILL_LEAD).min(options.ttl / 6)
 }
 
 /// Waits until the lease has at most `lead` left. Returns false if the lease is lost earlier.
 async fn expires_within(lease: &Lease, lead: Duration) -> bool {
+    let (mut longest, mut was_due) = (Duration::ZERO, false);
     loop {
-        let (started, wait) = (Instant::now(), lease.remaining().saturating_sub(lead));
-        if wait.is_zero() {
+        // A session of ZooKeeper can be much shorter than the ttl, and the time left shows that.
+        let (started, left) = (Instant::now(), lease.remaining());
+        longest = longest.max(left);
+        let lead = lead.min(longest / 4);
+        let is_due = left <= lead;
+        if is_due && (was_due || left.is_zero()) {
             return true;
         }
+        // If this process is late, as after a pause, so is its renewal, which gets as long again.
+        let wait = if is_due { (lead - left).min(left / 4) } else { left - lead };
         if timeout(wait, lease.lost()).await.is_ok() {
-            return started.elapsed() >= wait;
+            return is_due || started.elapsed() >= wait;
         }
+        was_due = is_due;
     }
 }
 

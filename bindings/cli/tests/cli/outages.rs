@@ -7,6 +7,7 @@ use fencelock_testkit::mongodb::MongoServer;
 use fencelock_testkit::proxy::{Direction, Fault, Proxy};
 use fencelock_testkit::redis::RedisServer;
 use fencelock_testkit::zookeeper::ZooKeeperServer;
+use rustix::process::Signal;
 
 use crate::fixture::{Fixture, Running, on_each_backend, until};
 
@@ -154,6 +155,20 @@ fn a_sudden_loss_keeps_its_grace_period_beyond_the_deadline_slow() {
     fixture.run(&["break", "--yes", "a"]).assert_silent(0);
     let finished = run.wait();
     assert_eq!((finished.code(), &*finished.output), (LOST, "clean\n"), "{finished:?}");
+}
+
+#[test]
+#[ignore = "slow: make test-cli"]
+fn a_pause_that_ends_just_before_the_deadline_stops_no_command_slow() {
+    let fixture = Fixture::file();
+    let holder = fixture.hold("a", &["--ttl", "12s"]);
+    holder.signal(Signal::STOP);
+    // TERM is due 2 s before the deadline.
+    std::thread::sleep(Duration::from_millis(10_300));
+    holder.signal(Signal::CONT);
+    assert_eq!(fixture.run(&["wait", "-w", "3", "a"]).code(), 1);
+    let finished = holder.end();
+    assert_eq!(finished.code(), 0, "{finished:?}");
 }
 
 #[test]
