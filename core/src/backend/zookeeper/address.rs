@@ -198,6 +198,7 @@ mod tests {
     fn g10_the_options_replace_the_login_without_being_decoded() {
         let parse = |url, user: &str, password: &str| {
             let login = crate::ClientOptions::new().username(user).password(password).login;
+            let login = login.without_empty();
             Address::parse(&BackendUrl::parse(url)?.0.with_login(&login)?, false).map(|it| it.user)
         };
         assert_eq!(
