@@ -171,6 +171,10 @@ impl<'a> Inquiry<'a> {
         let answer = count.map(|count| self.primary.observe_wait(count)).transpose()?;
         self.primary.replicas.lock().is_slow |= answer == Some(false);
         let Some(token) = parse_acquire_reply(reply).and_then(|it| it.token()) else {
+            if self.primary.is_in_grace() {
+                // This begins a doubt now, which would otherwise only follow the grace period.
+                let _ = self.judge(Write::Renewal).await;
+            }
             return Ok(());
         };
         let first = match (answer, report) {
