@@ -8,7 +8,7 @@ use fencelock_sim::{Mode, Report, Topology, simulate};
 /// reads this list, and names each seed that is missing.
 const QUICK_SEEDS: &[u64] = &[
     0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 22, 24, 26, 28, 29, 32,
-    38, 43, 48, 58, 64, 68, 70, 74, 90, 100, 102, 106, 110, 118, 122,
+    38, 43, 48, 58, 64, 68, 70, 74, 90, 100, 102, 106, 110, 118, 122, 172,
 ];
 
 fn run(seed: u64) -> Report {

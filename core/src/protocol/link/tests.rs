@@ -94,7 +94,7 @@ fn g4_only_an_idle_or_doubtful_socket_is_read_before_its_use() {
 }
 
 #[test]
-fn g4_a_probe_waits_twice_as_long_as_a_slow_reply_took() {
+fn g4_a_probe_waits_twice_as_long_as_the_last_reply_took() {
     assert_eq!([None, Some(ms(100)), Some(ms(400))].map(patience), [500, 500, 800].map(ms));
 }
 
