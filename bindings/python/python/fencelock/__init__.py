@@ -5,6 +5,25 @@
         ...                     # lease.token protects the data, lease.check() costs no I/O
 
 The same lock works with asyncio: ``async with client.lock("orders/42") as lease``.
+
+With monkey-patched gevent or eventlet, a wait blocks only its greenlet. Each greenlet owns its own
+leases, also without those patches, or next to an event loop.
+
+With nest_asyncio, asyncio doesn't know which task is running, so each call that depends on the task
+raises Unsupported: ``async with lock:``, an ``rlock``, ``lock.release()``, ``lock.held`` and a
+nested transaction. Keep the lease from ``await lock.acquire_async()`` instead, call its ``check``
+between your steps, and await its ``release_async`` in a ``finally``.
+
+A client, lock or lease can't be pickled, so pass the URL to a worker of ``multiprocessing``, and
+connect there. To hand over a held lock, pass the string from ``lease.detach()``. A forked worker
+runs its daemon threads until its last moment. If one of them has asked for a lock, the worker
+therefore leaves its unreleased leases to their ttl and logs a warning, so stop and join them first.
+
+Locks work as usual in your ``atexit`` functions and in the threads that they wait for, however late
+you import fencelock, which releases the remaining leases afterwards. A wait keeps its own timeout
+during the exit, so set one, or close the client before you join a thread that may wait forever.
+Only if ``logging`` has waited at the exit for 5 s on a handler that waits for a lock does fencelock
+cancel the waits of all other threads. A daemon thread then ends with a message on standard error.
 """
 
 import importlib as _importlib
