@@ -123,12 +123,6 @@ CLAIMS = [
         "fence.md",
     ),
     Claim(
-        "core/docs/spring.md",
-        ["java"],
-        f"{SPRING_TESTS}/DocsTest.java",
-        "spring.md",
-    ),
-    Claim(
         "bindings/java/spring-boot-starter/README.md",
         ["java"],
         f"{SPRING_TESTS}/DocsTest.java",
@@ -191,7 +185,7 @@ CLAIMS = [
 # Commands for a clone. They build and test the repository itself, or a step of `make test` runs
 # them with more arguments. So they aren't run here, but their files and targets must exist.
 CLONE = [
-    Claim("README.md", ["sh"], "Makefile", "demo:", "Try fencelock"),
+    Claim("README.md", ["sh"], "Makefile", "demo:", "Get started"),
     Claim("CONTRIBUTING.md", ["sh"], "tests/tests.mk", "test:"),
     Claim("bindings/*/README.md", ["sh"], "tests/tests.mk", "test:", "Installation"),
     Claim("examples/README.md", ["sh"], "tests/e2e/examples/test_examples.py", "FENCELOCK_URL"),

@@ -33,7 +33,7 @@ class OtherStartersTest {
     @ImportAutoConfiguration(Extension.class)
     static class WithExtension {}
 
-    /** Follows spring.md. Without its order, this class would pull the starter ahead of the library. */
+    /** Follows the starter's Javadoc. Without its order, this class would pull the starter ahead of the library. */
     @AutoConfiguration(after = FencelockAutoConfiguration.class)
     @AutoConfigureOrder(Ordered.LOWEST_PRECEDENCE)
     @ConditionalOnBean(Locks.class)

@@ -429,17 +429,17 @@ class PropertiesTest {
     }
 
     @Test
-    void eachPropertyIsDocumentedAndPasses() throws IOException {
+    void eachDocumentedPropertyExistsAndEachPropertyPasses() throws IOException {
         Set<String> names;
         String file = "/META-INF/spring-configuration-metadata.json";
         try (InputStream metadata = FencelockProperties.class.getResourceAsStream(file)) {
             String text = StreamUtils.copyToString(metadata, StandardCharsets.UTF_8);
             names = find("\"name\": \"(fencelock\\.(?!jdbc\")[^\"]*)", text);
         }
-        String rows = Files.readAllLines(Path.of("../../../core/docs/spring.md")).stream()
+        String rows = Files.readAllLines(Path.of(DocsTest.STARTER)).stream()
                 .filter(line -> line.startsWith("| `fencelock."))
                 .reduce("", (all, row) -> all + row.split("\\|")[1]);
-        assertThat(find("`(.*?)`", rows)).isEqualTo(names).contains("fencelock.collection");
+        assertThat(find("`(.*?)`", rows)).isNotEmpty().isSubsetOf(names);
         withFile("application.properties", String.join("=|", names) + "=")
                 .set("fencelock.order=1", "fencelock.evict-stale=false", "fencelock.jdbc.allow-lazy-routing=false")
                 .start()

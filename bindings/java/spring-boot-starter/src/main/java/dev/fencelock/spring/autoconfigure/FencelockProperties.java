@@ -15,8 +15,11 @@ public class FencelockProperties {
 
     /**
      * URL of the backend that keeps the locks, such as redis://localhost:6379. Defaults to the
-     * server in Spring Boot's properties for Redis or MongoDB. With memory:, which is for tests, the
-     * properties replicas, restart-grace, collection, username and password are ignored.
+     * hosts, database and credentials in Spring Boot's properties for Redis or MongoDB, even alongside
+     * Redisson's starter. Sentinels that demand a login get Redis's, unless they have their own. If
+     * another bean or setting could override those properties, the startup fails and asks for a URL.
+     * With memory:, which is for tests, the properties replicas, restart-grace, collection, username
+     * and password are ignored.
      */
     private String url;
 
@@ -60,7 +63,10 @@ public class FencelockProperties {
     /** Time for which the backend keeps a lock of @Locked or Locks after a crash. */
     private Duration ttl = Duration.ofSeconds(30);
 
-    /** Order of the advice for @Locked. Advice with a lower order runs outside the lock. */
+    /**
+     * Order of the advice for @Locked. Advice with a lower order runs outside the lock. With 2147483647,
+     * so does @Cacheable, but the lock then joins the transaction, and each waiter holds a connection.
+     */
     private int order = DEFAULT_ORDER;
 
     /**
