@@ -163,7 +163,11 @@ export interface TransactionOptions {
 
 /**
  * The work of a transaction. `tx` is your library's own object. Only queries on `tx` are fenced, so
- * read and write there, and await each query before you return.
+ * read and write there, and await each query before you return. Don't keep `tx` for later.
+ *
+ * Savepoints work, but if you commit or roll back yourself, the call can fail with UnfencedError or
+ * your library's error even though your writes are stored. After a deadlock on MySQL or MariaDB,
+ * later statements roll back on a `mysql2` pool, but with an adapter, each of them commits.
  */
 export type TransactionBody<Tx, T> = (tx: Tx, lease: Lease) => T | PromiseLike<T>
 
@@ -348,8 +352,16 @@ export class Lock {
    *
    * The lock must be exclusive, and may have several names. It is free when the call returns.
    *
-   * A call inside the body with other names and the same target rejects with InvalidArgumentError.
-   * Pass the body's `tx` as its target to join, or set {@link TransactionOptions.separate}.
+   * A call inside the body with other names and the same target rejects with InvalidArgumentError,
+   * because a shared queue may be running another request's call. Pass the body's `tx` as its
+   * target to join, or set {@link TransactionOptions.separate}. A call on another target has its
+   * own transaction. Without a timeout, a nested call waits for a connection for 5 s.
+   *
+   * A joined call keeps its lock until the outer commit, and its writes commit then too, so start
+   * unrelated work afterwards. Await it before you use `tx` again. If its body throws, the whole
+   * transaction rolls back, even if you catch the error. Adding a name this way needs READ
+   * COMMITTED, which with a MySQL adapter must be the session's level. On PostgreSQL, the whole
+   * transaction also fails if a stale holder blocks the added name for over a second.
    *
    * A call inside the body with one of the same names is independent, and waits for the commit.
    * Without a timeout, it rejects with LockTimeoutError if the body still runs after 5 s. To
