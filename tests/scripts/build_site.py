@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Builds a website with search from the pages, below target/site, and checks its links.
 
-The index of the documentation is the table of contents. A link to a file outside the site becomes
-the path of that file in the repository.
+The README's last table gives the order of the pages, and all other pages follow. A link to a file
+outside the site becomes the path of that file in the repository.
 """
 
 import html
@@ -13,12 +13,11 @@ import sys
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-INDEX = ROOT / "core" / "docs" / "README.md"
 SITE = ROOT / "target" / "site"
 SOURCE = SITE / "source"
 LINK = re.compile(r"\[([^\]]*)\]\(([^)\s]+)\)")
 DEFINITION = re.compile(r"^(\[[^\]]+\]): (\S+)$", re.MULTILINE)
-ITEM = re.compile(r"^( *- \[.*?\]\(([^)#]+\.md)\)).*$", re.MULTILINE)
+ROW = re.compile(r"^\| (.*?) \| (.*) \|$", re.MULTILINE)
 
 BOOK = """
 [book]
@@ -34,6 +33,13 @@ use-default-preprocessors = false
 additional-js = ["mermaid.min.js"]
 no-section-label = true
 """
+
+
+def names() -> list[str]:
+    """Returns the path of each page in the repository."""
+    command = ["git", "ls-files", "--cached", "--others", "--exclude-standard", "*.md"]
+    listed = subprocess.check_output(command, cwd=ROOT, text=True).splitlines()
+    return sorted(name for name in listed if (ROOT / name).exists())
 
 
 def convert(page: Path, pages: set[Path]) -> str:
@@ -74,31 +80,36 @@ def check() -> list[str]:
     return wrong
 
 
+def summary() -> str:
+    """Returns mdBook's table of contents, which must have each page once."""
+    unlisted = [name for name in names() if name != "README.md"]
+    table = (ROOT / "README.md").read_text("utf-8").rpartition("|---|")[2]
+    parts = [(topic, LINK.findall(cell)) for topic, cell in ROW.findall(table)]
+    lines = ["# Summary", "", "[fencelock](README.md)"]
+    for topic, links in [*parts, ("More pages", [(name, name) for name in unlisted])]:
+        titles = {name: title for title, name in links if name in unlisted}
+        if titles:
+            lines += ["", f"# {topic}", "", *(f"- [{titles[name]}]({name})" for name in titles)]
+        unlisted = [name for name in unlisted if name not in titles]
+    return "\n".join([*lines, ""])
+
+
 def main() -> None:
     shutil.rmtree(SITE, ignore_errors=True)
-    index = INDEX.read_text("utf-8")
-    listed = [(INDEX.parent / link).resolve() for _, link in ITEM.findall(index)]
-    pages = {INDEX, ROOT / "README.md", *listed}
+    pages = {ROOT / name for name in names()}
     for page in pages:
         file = SOURCE / page.relative_to(ROOT)
         file.parent.mkdir(parents=True, exist_ok=True)
         file.write_text(convert(page, pages), "utf-8")
-    for picture in INDEX.parent.glob("*.svg"):
+    for picture in (ROOT / "core" / "docs").glob("*.svg"):
         shutil.copy(picture, SOURCE / picture.relative_to(ROOT))
-    # mdBook wants titles of the first level, each page once, and no prose, even behind a link.
-    lines = index.partition("\n## ")[2].splitlines()
-    entries = [line for line in lines[1:] if ITEM.match(line) or line.startswith("## ")]
-    parts = "\n".join([lines[0], "", *entries])
-    parts = re.sub(r"^## (.*)", r"\n# \1\n", ITEM.sub(r"\1", parts), flags=re.M)
-    parts = re.sub(r"^( *- \[.*?\]\()(.*?)\)$", r"\1core/docs/\2)", parts, flags=re.M)
-    start = "# Summary\n\n[fencelock](README.md)\n\n[All pages](core/docs/README.md)\n\n# "
-    (SOURCE / "SUMMARY.md").write_text(start + parts, "utf-8")
+    (SOURCE / "SUMMARY.md").write_text(summary(), "utf-8")
     (SITE / "book.toml").write_text(BOOK, "utf-8")
     shutil.copy(ROOT / "target" / "tools" / "package" / "dist" / "mermaid.min.js", SITE)
     subprocess.run(["mdbook", "build", SITE], check=True)
     if wrong := check():
         sys.exit("links that lead nowhere:\n" + "\n".join(wrong))
-    print(f"{len(listed)} pages: {SITE}/html/index.html")
+    print(f"{len(pages)} pages: {SITE}/html/index.html")
 
 
 if __name__ == "__main__":

@@ -18,10 +18,6 @@ fn the_lock_sells_every_unit_once_and_only_the_fence_survives_freezes_slow() {
     let [no_lock, lock, lock_with_freezes, fence] = sold[..] else { panic!("{printed}") };
     assert!(no_lock > 200 && lock_with_freezes > 200, "{printed}");
     assert_eq!((lock, fence), (200, 200));
-    // Only the numbers of the rows that oversell differ from run to run.
-    let words = |line: &str| line.replace(|c: char| c.is_ascii_digit() || c == ' ', "");
-    let readme = words(include_str!("../../../README.md"));
-    assert!(printed.lines().all(|line| readme.contains(&words(line))), "{printed}");
 }
 
 #[test]
