@@ -1,4 +1,17 @@
-"""Group commit: one fenced transaction serves all buyers that wait in this process."""
+"""Group commit: one fenced transaction serves all buyers that wait in this process.
+
+Keep one ``GroupCommit`` for each popular product. In each request, call ``submit(order).result()``,
+or await ``asyncio.wrap_future(submit(order))``.
+
+- End your own transaction before you wait, including an open ``Session``, because the batch may
+  need your row, lock or connection. Your rollback doesn't undo a sale.
+- An exception fails the whole batch, so return "sold out" as a result. After an error in the commit
+  or its callbacks, check if the orders were stored.
+- The lock's timeout counts from a batch's first order. An order stays in its batch even if the
+  buyer stops waiting, unless ``future.cancel()`` returns True.
+- The batch runs on its own thread, so ``sell`` doesn't see your request's thread-locals. Fork your
+  workers before the first order.
+"""
 
 from collections.abc import Callable, Iterable
 from concurrent.futures import Future

@@ -33,13 +33,7 @@ class Claim:
 
 
 CLAIMS = [
-    Claim("core/docs/databases.md", ["sql"], "tests/e2e/docs/test_pruning.py", "PAGE", "Pruning *"),
-    Claim(
-        "core/docs/databases.md",
-        ["python", "sql", "lua"],
-        "tests/e2e/docs/test_fencing.py",
-        "databases.md",
-    ),
+    Claim("core/docs/fence.md", ["sql"], "tests/e2e/docs/test_fencing.py", "fence.md"),
     *(
         Claim(f"core/docs/{page}", ["python", "js"], f"tests/e2e/docs/{test}", heading, heading)
         for page, heading, test in [
@@ -54,7 +48,7 @@ CLAIMS = [
             ("migrate/redis-py.md", "Django", "test_sales.py"),
             ("migrate/redis-py.md", "Before", "test_sales.py"),
             ("migrate/redis-py.md", "After", "test_sales.py"),
-            ("monitoring.md", "Several Python workers", "test_metrics.py"),
+            ("operate.md", "Several Python workers", "test_metrics.py"),
             ("backends/redis.md", "Sentinel", "test_manual.py"),
         ]
     ),

@@ -1,4 +1,4 @@
-"""The SQL of databases.md deletes old rows only. It neither waits for a sale nor stops one."""
+"""The SQL for pruning deletes old rows only. It neither waits for a sale nor stops one."""
 
 import time
 import uuid
@@ -14,8 +14,6 @@ from sqlalchemy import Engine, create_engine, make_url, text
 
 pytestmark = pytest.mark.slow
 
-PAGE = "core/docs/databases.md"
-HEADINGS = {"postgresql": "Pruning in PostgreSQL", "mysql": "Pruning in MySQL and MariaDB"}
 DRIVERS = {"postgresql": "postgresql+psycopg", "mysql": "mysql+pymysql"}
 # The pruning fails instead of hanging if it waits for a row.
 LIMITS = {"postgresql": "SET lock_timeout = '5s'", "mysql": "SET innodb_lock_wait_timeout = 5"}
@@ -45,6 +43,7 @@ def test_tokens_are_microseconds(backend: str, tmp_path: Path) -> None:
 
 def test_pruning_next_to_sales(engine: Engine) -> None:
     dialect = engine.dialect.name
+    code = (pages.ROOT / f"examples/fence/prune_{dialect}.sql").read_text()
     days = {"in use": 31, "old": 31, "recent": 29, "unused": 29}
     rows = [
         {"name": name, "token": int((time.time() - age * 86_400) * 1e6)}
@@ -59,7 +58,7 @@ def test_pruning_next_to_sales(engine: Engine) -> None:
         pruning.execute(text(LIMITS[dialect]))
         with engine.begin() as holder:
             holder.execute(text("SELECT 1 FROM fencelock_fence WHERE name = 'in use' FOR UPDATE"))
-            for statement in programs.statements(pages.code(PAGE, "sql", HEADINGS[dialect])):
+            for statement in programs.statements(code):
                 pruning.execute(text(statement))
         with client.lock_all(["new", "recent"], timeout=5).transaction(engine):
             pass

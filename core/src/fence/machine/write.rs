@@ -1,4 +1,13 @@
 //! Writes the fence: the statements at the start of a transaction, and the rules for retries.
+//!
+//! The fence takes this many statements, of which a `lock_all` repeats some for each batch of rows.
+//! A limit is `timeout` or `evict_stale`, and a bare driver for MySQL or MariaDB needs further ones.
+//!
+//! | The transaction is begun by | PostgreSQL | MariaDB | MySQL | MongoDB |
+//! |---|--:|--:|--:|--:|
+//! | fencelock | 1, or 2 with a `timeout` | 1 | 1, or 3 with a limit | 1 |
+//! | an adapter | 2, or 3 with a `timeout` | 5 | 5, or 7 with a limit | 1 |
+//! | the user | 3, or 4 with a `timeout` | 5 | 7 | |
 
 use std::ops::Range;
 use std::time::Duration;

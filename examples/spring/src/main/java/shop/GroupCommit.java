@@ -7,7 +7,21 @@ import java.util.concurrent.CompletableFuture;
 import java.util.function.Function;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 
-/** Group commit: one fenced transaction serves all buyers that wait in this process. */
+/**
+ * Group commit: one fenced transaction serves all buyers that wait in this process.
+ *
+ * <p>Inject {@link Locks}, create {@code new GroupCommit<>(locks, "product/123", this::sell)} once,
+ * and call {@link #buy} in each request.
+ *
+ * <ul>
+ *   <li>End your own transaction before you wait, including Spring's open-in-view, because the batch
+ *       may need your row, lock or connection. Your rollback doesn't undo a sale.
+ *   <li>An exception fails the whole batch, so return "sold out" as a result. After an error in the
+ *       commit or its callbacks, check if the orders were stored.
+ *   <li>The lock's timeout counts from a batch's first order.
+ *   <li>The batch runs on its own thread, so {@code sell} doesn't see your request's thread-locals.
+ * </ul>
+ */
 public final class GroupCommit<O, R> {
     private final class Batch {
         final List<O> orders = new ArrayList<>();
