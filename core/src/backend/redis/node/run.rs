@@ -1,4 +1,8 @@
 //! Finds out which [run](crate::protocol::runs) is behind a connection, and when that run ends.
+//!
+//! An idle client looks for the next run when its connection ends, so that the grace period is over
+//! before its next acquire. If a proxy fails the question, the first shard that answers for a spare
+//! key stands in, with a full grace period.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::Ordering;

@@ -4,6 +4,9 @@
 //! later. So a reply only counts if the sentinels have confirmed its server since
 //! `PRIMARY_CACHE_TTL` before the request. fencelock queries them instead of subscribing to
 //! `+switch-master`, because a client can miss that message without noticing.
+//!
+//! A client also connects to the announced sentinels that aren't `s_down`. Each gets a vote once it
+//! has replied with its announced id, and only a majority takes that vote away.
 
 use std::sync::Arc;
 use std::time::Duration;
