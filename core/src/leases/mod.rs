@@ -4,6 +4,15 @@
 //! `protocol` module decides. Three rules depend on requests in flight, so they live here:
 //! `confirmations` decides when a release within a turn has succeeded, `attempts` decides which
 //! late reply counts, and `backlog` decides when a renewal is overdue.
+//!
+//! Events reach a lease's state machine on these paths:
+//!
+//! ```text
+//! a hint, a loss, a new run ── events.rs ───┐
+//! the timer, replies ───────── watchdog.rs ─┼─ registry.rs ─┐
+//! a confirmation, the holder's renew ───────┘               ├─ held_lease.rs ── protocol/lease.rs
+//! a release and its reply, detach, close ───────────────────┘
+//! ```
 
 pub(crate) mod acquire;
 mod attempts;

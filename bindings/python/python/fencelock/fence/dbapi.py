@@ -85,7 +85,13 @@ class DriverConnection(Connection):
 
 
 class PsycopgConnection(DriverConnection):
-    """A connection of psycopg 3."""
+    """A connection of psycopg 3.
+
+    It keeps psycopg's own commit, which rejects a ``transaction()`` that the body has left open,
+    because no public API shows that state. ``BEGIN`` stays a round trip, because the driver waits
+    for it even in a pipeline. A ``BEGIN`` in SQL would need autocommit, which stores the body's
+    writes after a rollback.
+    """
 
     _deferred: Statement | None = None
 
