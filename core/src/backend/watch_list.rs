@@ -2,6 +2,7 @@
 //!
 //! A server only reports that a lock has changed, so a read must find out if the lease is still
 //! there. Other readers and permits change a lock too, so the reads of each name have a rate limit.
+//! Redis doesn't report an eviction that the client's own renewal has triggered.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
