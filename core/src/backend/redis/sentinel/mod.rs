@@ -34,7 +34,7 @@ mod member;
 mod primary;
 mod view;
 
-/// The timeout for one sentinel's reply.
+/// The timeout for one sentinel's reply. For a lease, that wait counts as an outage.
 const REPLY_TIMEOUT: Duration = Duration::from_millis(500);
 /// The timeout for confirming that an open connection still leads to the primary. It is shorter
 /// than `REPLY_TIMEOUT`, so that an exiting process still has time to release its locks.

@@ -1,6 +1,8 @@
 -- Wraps each script that changes a lock, on a server that may evict keys with an expiry. The
 -- deadlines key has no expiry, and keeps the expiry of each lock in its cluster slot. If a lock is
 -- evicted before that time, EVICTED takes its place, and counts as a foreign holder.
+-- A crashed holder or a cooldown leaves its deadline until the slot's next use, and a clock that is
+-- set back can make that deadline apply again.
 --
 --  deadlines  fencelock:~fl1:d:{6mq}  fencelock:stock  1798541636625  the lock's expiry in ms
 --                                     7f80…            1798541636625  its exclusive holder
