@@ -2,6 +2,8 @@
 #
 # A group's series appear when a process first uses that group, so a count may begin at 1, which
 # `increase` doesn't see. The second line of each rule therefore finds series that are new.
+# A rule can still miss an event if its process exits before the next scrape, or restarts and returns
+# with its old count. Timeouts get no alert, because each skipped job counts as one.
 groups:
   - name: fencelock
     rules:

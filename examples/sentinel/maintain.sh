@@ -15,7 +15,11 @@
 #   WAIT_SECONDS                        the limit of each wait, 120 by default
 #
 # It needs `timeout`, and redis-cli 6.2 or later. If a wait reaches its limit or COMMAND fails, the
-# script exits with an error and restarts no further server.
+# script exits with an error and restarts no further server. New locks pause for about two seconds
+# in the failover.
+#
+# If the sentinels still list a server that you have removed, first run `SENTINEL RESET NAME` on one
+# sentinel at a time, and wait until it has found the others again.
 set -euf
 : "${SENTINEL:?set it to HOST:PORT of a sentinel}" "${MASTER_NAME:?set it to the monitored name}"
 

@@ -200,7 +200,7 @@ def test_prometheus_counts_each_acquire_and_fires_at_a_loss_and_at_an_outage(
 
 
 def series_of_the_page(has_buckets: bool) -> set[str]:
-    page = pages.text("core/docs/monitoring.md")
+    page = pages.text("core/docs/operate.md")
     names = re.findall(r"^\| `fencelock\.\S+` \| `(\w+)`", page, re.M)
     ends = ["_count", "_sum", *(["_bucket"] if has_buckets else [])]
     return {name + end for name in names for end in (ends if name.endswith("_seconds") else [""])}
