@@ -26,7 +26,7 @@ pytestmark = pytest.mark.slow
 
 DEPLOY, HEADING = "core/docs/deploy.md", "Redis in Kubernetes"
 SCRIPT = str(pages.ROOT / "examples/sentinel/maintain.sh")
-POD = yaml.safe_load(pages.code(DEPLOY, "yaml", HEADING))
+POD = yaml.safe_load(pages.text("examples/sentinel/pod.yaml"))
 (CONTAINER,) = POD["containers"]
 PRE_STOP = CONTAINER["lifecycle"]["preStop"]["exec"]["command"]
 READINESS = CONTAINER["readinessProbe"]["exec"]["command"]
@@ -40,7 +40,7 @@ def redis() -> Iterator[Deployment]:
 
 
 def environment(redis: Deployment) -> dict[str, str]:
-    """Returns the variables of the page's pod."""
+    """Returns the variables of the example's pod."""
     tools = Path(os.environ["FENCELOCK_TEST_REDIS_SERVER"]).parent
     found = {"PATH": f"{tools}:{os.environ['PATH']}"}
     for each in CONTAINER["env"]:
