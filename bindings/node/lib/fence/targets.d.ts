@@ -50,7 +50,7 @@ export interface MongoAdapter<Tx> extends AdapterBase<Tx> {
 }
 
 /**
- * Connects fencelock to the transactions of your library. The page `core/docs/frameworks.md` has
+ * Connects fencelock to the transactions of your library. The page `core/docs/frameworks.md` links
  * adapters for Prisma, Drizzle, TypeORM, Sequelize, Knex, Kysely and Mongoose.
  */
 export type Adapter<Tx> = SqlAdapter<Tx> | MongoAdapter<Tx>

@@ -33,11 +33,15 @@ def atomic(
     function that you call with ``sync_to_async``.
 
     Only the transaction on the alias ``using`` is protected, so load your objects from that alias
-    inside the block. The block's queries bypass django-cachalot.
+    inside the block, with ``.using()`` if a router sends reads to a replica. For a second database,
+    nest a second block with the same lock. The block's queries bypass django-cachalot, but you must
+    bypass other caches yourself, such as django-cacheops with ``nocache()``.
 
-    The lock stays held while the ``on_commit`` callbacks of the block's own commit run. Inside
-    Django's ``atomic``, the block is a savepoint, and releases the lock at its end. The fence row
-    then keeps other holders out until the commit. That needs READ COMMITTED, SQLite, or a
+    The lock stays held while the ``on_commit`` callbacks of the block's own commit run. To take the
+    same lock there, as an eager task may, use this function again.
+
+    Inside Django's ``atomic``, the block is a savepoint, and releases the lock at its end. The
+    fence row then keeps other holders out until the commit. That needs READ COMMITTED, SQLite, or a
     transaction that has run no statement.
 
     Args:
