@@ -1,4 +1,4 @@
-// The recipe for NestJS compiles, sells under the lock, and survives a TERM. The page's interceptor
+// The recipe for NestJS compiles, sells under the lock, and survives a TERM. Its interceptor
 // locks a handler and passes its reply on.
 
 import assert from 'node:assert/strict'
@@ -22,10 +22,12 @@ import {
 const require = createRequire(import.meta.url)
 const ROOT = fileURLToPath(new URL('..', import.meta.url))
 const PAGE = readFileSync(new URL('../../../core/docs/frameworks.md', import.meta.url), 'utf8')
+const EXAMPLE = readFileSync(join(ROOT, '../../examples/node/frameworks/nestjs.ts'), 'utf8')
 
-/** Returns the page's module as CommonJS. It also exports `main`, with the lines for main.ts. */
+/** Returns the example as CommonJS. It also exports `main`, with the page's line for main.ts. */
 function compile(t, name) {
-  const [recipe, main] = [...PAGE.matchAll(/^```ts\n(.*?)^```$/gms)].map(([, code]) => code)
+  const recipe = EXAMPLE.replace(/^import .*yours.*/m, '')
+  const [, main] = /^```ts\n(.*?)^```$/ms.exec(PAGE)
   const source = `
     import type { INestApplication } from '@nestjs/common'
     import type { Lease } from 'fencelock'
@@ -33,7 +35,7 @@ function compile(t, name) {
     ${recipe.replace('redis://127.0.0.1/', serverUrl('redis')).replace('product/$', `${name}/$`)}
     export function main(app: INestApplication) { ${main} }`
 
-  // The compiler checks the types of the page, too.
+  // The compiler checks the types of the example, too.
   const cwd = directory(t)
   mkdirSync(join(cwd, 'node_modules'))
   symlinkSync(ROOT, join(cwd, 'node_modules/fencelock'))
@@ -123,14 +125,14 @@ test('g1 a second delivery fails in NestJS while the lock is taken', { skip: SLO
 })
 
 /**
- * Returns a function that calls `handler` behind the page's interceptor. NestJS intercepts a route
+ * Returns a function that calls `handler` behind the example's interceptor. NestJS intercepts a route
  * with the same code, but a web server would add its packages to each user's `make node`.
  */
 async function intercepted(t, lock, handler) {
   const { Module, UseInterceptors } = require('@nestjs/common')
   const { ExternalContextCreator, NestFactory } = require('@nestjs/core')
   const { from, lastValueFrom } = require('rxjs')
-  const [, code] = PAGE.match(/`([^`\n]*next\.handle\(\)[^`\n]*)`/)
+  const [, code] = EXAMPLE.match(/`([^`\n]*next\.handle\(\)[^`\n]*)`/)
   const recipe = new Function('from', 'lastValueFrom', 'lock', 'next', `return ${code}`)
 
   class Shop {

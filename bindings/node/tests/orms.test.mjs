@@ -1,10 +1,11 @@
-// Tests of frameworks.md. Each adapter comes from the page's own text.
+// Tests of the adapters in examples/node/frameworks, and of the code for them in frameworks.md.
 
 import assert from 'node:assert/strict'
 import { randomUUID } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe } from 'node:test'
+import * as adapters from '../../../examples/node/frameworks/adapters.mjs'
 import { connect } from '../index.mjs'
 import { databaseName, event, FIRST_PRODUCT, PRODUCT_TABLE, sqlDatabase } from './databases.mjs'
 import { runScenarios } from './scenarios.mjs'
@@ -18,20 +19,22 @@ const FORGOTTEN = 'Queries that forget `tx`'
 
 const PAGE = readFileSync(join(ROOT, 'core/docs/frameworks.md'), 'utf8')
 const BLOCKS = [...PAGE.matchAll(/```js\n(.*?)```/gs)].map(([, code]) => code)
-const ROWS = PAGE.split('\n### Adapters\n')[1].match(/^\| .*=>.*/gm)
-const RECIPES = new Map([['Prisma', BLOCKS[0]], ...ROWS.map(recipeOfRow), [FORGOTTEN, BLOCKS[1]]])
-
-/** Returns a row's library, and the page's example with that row's adapter and the library's sale. */
-function recipeOfRow(row) {
-  const [, library, dialect, begin, execute] = row.replaceAll('`', '').split(/ ?\| ?/)
-  const [name, source] = library.split(', with sql from ')
-  const lines = [
-    source ? `import { sql } from '${source}'` : '',
-    `const shop = { dialect: ${dialect}, begin: ${begin}, execute: ${execute} }`,
-    'await lock.transaction(shop, sale)',
-  ]
-  return [name, lines.join('\n')]
-}
+const sellWith = (adapter, imports = '') =>
+  `${imports}\nconst shop = ${adapter}\nawait lock.transaction(shop, sale)`
+const DRIZZLE = "import { sql } from 'drizzle-orm'"
+const RECIPES = new Map([
+  ['Prisma', BLOCKS[0]],
+  ['Prisma 8', sellWith('forPrisma8(db)')],
+  ['Drizzle', sellWith("forDrizzle(db, sql, 'postgresql')", DRIZZLE)],
+  ['Drizzle on SQLite', sellWith('forDrizzleOnSqlite(db, sql)', DRIZZLE)],
+  ['TypeORM', sellWith("forTypeOrm(dataSource, 'postgresql')")],
+  ['Sequelize', sellWith("forSequelize(sequelize, 'postgresql')")],
+  ['Knex', sellWith("forKnex(knex, 'postgresql')")],
+  ['Kysely', sellWith("forKysely(db, sql, 'postgresql')", "import { sql } from 'kysely'")],
+  ['Mongoose', sellWith('forMongoose(connection)')],
+  ["MongoDB's driver", sellWith('forMongoDb(mongo, db)')],
+  [FORGOTTEN, BLOCKS[1]],
+])
 
 /** Runs a recipe with the given variables. Returns its `shop`, if it has one. */
 function runRecipe(recipe, names, dialect) {
@@ -39,7 +42,7 @@ function runRecipe(recipe, names, dialect) {
     .replace("'postgresql'", `'${dialect}'`)
     .replace(/^import (\w+) from/gm, 'import { default: $1 } from')
     .replace(/^import (.*) from (.*)/gm, 'const $1 = await load($2)')
-  const variables = { ...names, load: libraries.load }
+  const variables = { ...adapters, ...names, load: libraries.load }
   const AsyncFunction = (async () => {}).constructor
   const body = `${code}\nreturn typeof shop === 'object' ? shop : undefined`
   return new AsyncFunction(...Object.keys(variables), body)(...Object.values(variables))
@@ -165,8 +168,9 @@ const MISTAKES = {
   },
 }
 
-test('each block and adapter of the page has its test', { skip: SLOW }, () => {
+test('each block and adapter has its test', { skip: SLOW }, () => {
   assert.equal(BLOCKS.length, 2)
+  assert.equal(Object.keys(adapters).length, Object.keys(LIBRARIES).length)
   assert.deepEqual([...RECIPES.keys()], [...Object.keys(LIBRARIES), FORGOTTEN])
 })
 

@@ -23,7 +23,9 @@ from support import Program, wait_until
 
 pytestmark = pytest.mark.slow
 
-PAGES = Path(__file__).resolve().parents[3] / "core" / "docs" / "migrate"
+ROOT = Path(__file__).resolve().parents[3]
+MONGODB = "A MongoDB counter"
+ZOOKEEPER = "Curator and kazoo"
 ROUNDS = 12
 
 COUNT = """
@@ -55,26 +57,27 @@ def product_locked():
 """
 
 
-def code(page: str, heading: str = "From ") -> str:
-    """Returns the Python block below a heading that begins so, which by default is the title."""
-    text = (PAGES / page).read_text(encoding="utf-8")
-    section = re.split(rf"(?m)^#+ {heading}", text)[1].split("\n##")[0]
+def code(heading: str, page: str = "libraries.md") -> str:
+    """Returns the Python block below a heading."""
+    text = (ROOT / "core/docs/migrate" / page).read_text(encoding="utf-8")
+    section = text.split(f"\n## {heading}\n")[1].split("\n##")[0]
     (block,) = re.findall(r"(?ms)^```python\n(.*?)^```$", section)
     return str(block)
 
 
-def redis_lock(page: str) -> str:
-    """Returns the client and the lock of a page's "After", for product 123 and without a timeout.
+def redis_lock() -> str:
+    """Returns the client and the lock that replace SET NX, for product 123 and without a timeout.
 
     tests/e2e/docs/test_sales.py calls the whole example.
     """
-    client, function = code(page, "After").split("def buy")
+    client, function = code("From `SET NX`", "README.md").split("def buy")
     (lock,) = re.findall(r"(?s)lock = client\.lock\(.*?\n    \)\n", function)
     return client + re.sub(r" timeout=\d+,", "", lock.replace("{product_id}", "123"))
 
 
 def both_locks() -> str:
-    return code("mongodb-counter.md", "Deployment 1")
+    example = (ROOT / "examples/python/migrate/both_locks.py").read_text(encoding="utf-8")
+    return example.replace("from yours import lock, old\n", "")
 
 
 def replaced(code: str, values: dict[str, str]) -> str:
@@ -135,7 +138,7 @@ def test_g1_old_and_new_share_a_redis_key(tmp_path: Path, old: str) -> None:
         "redis://127.0.0.1/0": server_url("redis").rstrip("/") + "/0",
         "product/123": f"product/{uuid.uuid4()}",
     }
-    new = redis_lock("redis-py.md") + NEW
+    new = redis_lock() + NEW
     assert_none_is_lost([replaced(old, own), replaced(new, own)], tmp_path)
 
 
@@ -152,14 +155,14 @@ def test_g1_inspect_shows_the_old_holder_as_foreign(name: str) -> None:
             assert not old.acquire(blocking=False)
 
 
-@pytest.mark.parametrize("page", ["redis-py.md", "mongodb-counter.md"])
-def test_a_missed_release_ends_as_with_the_old_expiry(name: str, page: str) -> None:
+@pytest.mark.parametrize("backend", ["redis", "mongodb"])
+def test_a_missed_release_ends_as_with_the_old_expiry(name: str, backend: str) -> None:
     own = {
         "redis://127.0.0.1/0": server_url("redis").rstrip("/") + "/0",
         "mongodb://127.0.0.1/?replicaSet=rs0": server_url("mongodb"),
         "product/123": name,
     }
-    example = code(page) if "mongodb" in page else redis_lock(page)
+    example = code(MONGODB) if backend == "mongodb" else redis_lock()
     example = re.sub(r"max_hold=[\d.]+", "max_hold=1.0", example)
     missed = "lock.acquire()\nprint(lock.acquire(timeout=30).name, flush=True)"
     with Program(replaced(example, own) + missed) as program:
@@ -175,7 +178,6 @@ with product_locked():
 """
 RELEASE_1 = """
 import redis
-from contextlib import contextmanager
 old = redis.Redis.from_url("redis://127.0.0.1/0").lock("lock:product/123/old", timeout=300)
 """
 
@@ -184,9 +186,9 @@ old = redis.Redis.from_url("redis://127.0.0.1/0").lock("lock:product/123/old", t
 @pytest.mark.parametrize("takes_both", [False, True], ids=["one", "both"])
 def test_g7_an_exit_at_term_leaves_no_lock(name: str, takes_both: bool, is_waiting: bool) -> None:
     url = server_url("redis")
-    both = RELEASE_1 + redis_lock("redis-py.md") + both_locks()
+    both = RELEASE_1 + redis_lock() + both_locks()
     own = {"redis://127.0.0.1/0": url.rstrip("/") + "/0", "product/123": name}
-    source = replaced(both if takes_both else redis_lock("redis-py.md") + NEW, own) + UNTIL_TERM
+    source = replaced(both if takes_both else redis_lock() + NEW, own) + UNTIL_TERM
     name = f"lock:{name}"
     with fencelock.connect(url, prefix="") as client, ExitStack() as rival:
         if is_waiting:
@@ -253,7 +255,7 @@ def zookeeper() -> Iterator[dict[str, str]]:
 def test_g1_old_and_new_share_a_zookeeper_path(
     zookeeper: dict[str, str], tmp_path: Path, old: str, layout: str
 ) -> None:
-    new = code("zookeeper.md").replace("node_layout=kazoo", f"node_layout={layout}") + NEW
+    new = code(ZOOKEEPER).replace("node_layout=kazoo", f"node_layout={layout}") + NEW
     old = old.replace("PREFIX", "")
     assert_none_is_lost([replaced(old, zookeeper), replaced(new, zookeeper)], tmp_path)
 
@@ -302,17 +304,16 @@ def mongodb() -> Iterator[dict[str, str]]:
         server.drop_database(database)
 
 
-def two_releases(old: str, page: str, own: dict[str, str]) -> list[str]:
+def two_releases(old: str, heading: str, own: dict[str, str]) -> list[str]:
     """Returns the three releases of the method."""
-    new = code(page)
-    both = f"from contextlib import contextmanager\n{both_locks()}"
+    new, both = code(heading), both_locks()
     return [replaced(release, own) for release in (old, old + new + both, new + NEW)]
 
 
 def test_g1_two_releases_replace_a_counter_in_mongodb(
     mongodb: dict[str, str], tmp_path: Path
 ) -> None:
-    release0, release1, release2 = two_releases(COUNTER + OLD, "mongodb-counter.md", mongodb)
+    release0, release1, release2 = two_releases(COUNTER + OLD, MONGODB, mongodb)
     assert_none_is_lost([release0, release1], tmp_path)
     assert_none_is_lost([release1, release2], tmp_path)
 
@@ -324,7 +325,7 @@ def test_g1_two_releases_replace_nodes_with_a_prefix(
     own = zookeeper | {"fl.root=/locks": f"fl.root={zookeeper['/locks']}/new"}
     old = (BY_HAND + OLD).replace("PREFIX", "lock_")
     own = dict(sorted(own.items(), key=lambda pair: -len(pair[0])))
-    release0, release1, release2 = two_releases(old, "zookeeper.md", own)
+    release0, release1, release2 = two_releases(old, ZOOKEEPER, own)
     assert_none_is_lost([release0, release1], tmp_path)
     assert_none_is_lost([release1, release2], tmp_path)
 
@@ -340,9 +341,6 @@ def test_g1_two_releases_replace_nodes_with_a_prefix(
 def test_the_path_of_the_old_code_is_root_and_name(
     zookeeper: dict[str, str], path: str, root: str, name: str
 ) -> None:
-    """Checks a table of the page."""
-    text = (PAGES / "zookeeper.md").read_text(encoding="utf-8")
-    assert f"| path `{path}` | `fl.root={root}`, name `{name}`" in text
     own = zookeeper["/locks"]
     if root == "/":
         path, name = f"{own}-lock", f"{own[1:]}-lock"

@@ -367,9 +367,9 @@ def test_many_names_are_used_for_the_first_time_at_once(
         forgotten.result()
 
 
-def test_the_page_shows_the_adapter_that_is_tested() -> None:
-    page = (Path(__file__).parents[3] / "core/docs/frameworks.md").read_text("utf-8")
-    assert inspect.getsource(drivers.PeeweeAdapter) in page
+def test_the_example_has_the_adapter_that_is_tested() -> None:
+    example = Path(__file__).parents[3] / "examples/python/frameworks/peewee_adapter.py"
+    assert inspect.getsource(drivers.PeeweeAdapter) in example.read_text("utf-8")
 
 
 @pytest.mark.parametrize("kind", ["sqlite"])

@@ -37,31 +37,27 @@ CLAIMS = [
     *(
         Claim(f"core/docs/{page}", ["python", "js"], f"tests/e2e/docs/{test}", heading, heading)
         for page, heading, test in [
-            ("frameworks.md", "A streamed response", "test_uvicorn.py"),
-            ("frameworks.md", "Shutdown and background tasks", "test_uvicorn.py"),
-            ("jobs.md", "Celery", "test_celery.py"),
-            ("jobs.md", "From a request to a job", "test_celery.py"),
+            ("frameworks.md", "Django", "test_recipes.py"),
+            ("jobs.md", "Celery", "test_recipes.py"),
             ("jobs.md", "APScheduler", "test_jobs.py"),
-            ("jobs.md", "Leader election", "test_jobs.py"),
+            ("jobs.md", "Leader election", "test_recipes.py"),
             ("migrate/README.md", "Finish under the lock", "test_late_commit.py"),
             ("migrate/README.md", "Replace the expiry", "test_expiry.py"),
-            ("migrate/redis-py.md", "Django", "test_sales.py"),
-            ("migrate/redis-py.md", "Before", "test_sales.py"),
-            ("migrate/redis-py.md", "After", "test_sales.py"),
+            ("migrate/README.md", "From `SET NX`", "test_sales.py"),
             ("operate.md", "Several Python workers", "test_metrics.py"),
             ("backends/redis.md", "Sentinel", "test_manual.py"),
         ]
     ),
-    *(
-        Claim("core/docs/frameworks.md", ["python"], f"tests/e2e/docs/{test}", word, heading)
-        for heading, test, word in [
-            ("FastAPI", "test_uvicorn.py", "recipes.fastapi(fenced)"),
-            ("Django", "test_recipes.py", "recipes.django(fenced)"),
-        ]
+    Claim(
+        "core/docs/frameworks.md",
+        ["python"],
+        "tests/e2e/docs/test_uvicorn.py",
+        "recipes.fastapi(fenced)",
+        "FastAPI",
     ),
     Claim(
         "core/docs/jobs.md",
-        ["python", "sh"],
+        ["sh"],
         "tests/e2e/docs/test_zookeeper_job.py",
         "A short job on ZooKeeper",
         "A short job on ZooKeeper",
@@ -72,13 +68,6 @@ CLAIMS = [
         f"{SPRING_TESTS}/ScheduledJobTest.java",
         "jobs.md",
         "Spring's *",
-    ),
-    Claim(
-        "core/docs/jobs.md",
-        ["java"],
-        f"{SPRING_TESTS}/DocsTest.java",
-        "Leader election",
-        "Leader election",
     ),
     Claim(
         "core/docs/operate.md",
@@ -93,13 +82,6 @@ CLAIMS = [
             ("Shut down, also in Kubernetes", "test_python_events.py"),
             ("Redis in Kubernetes", "test_maintenance.py"),
         ]
-    ),
-    Claim(
-        "core/docs/testing.md",
-        ["python"],
-        "tests/e2e/docs/test_python_events.py",
-        "A client at module level",
-        "A client at module level",
     ),
     Claim("core/docs/deploy.md", ["js"], "bindings/node/tests/shutdown.test.mjs", "deploy.md"),
     Claim("core/README.md", ["rust"], "core/src/lib.rs", "README.md"),
@@ -154,16 +136,10 @@ CLAIMS = [
     *(
         Claim(f"core/docs/migrate/{page}", [language], test, page)
         for page, language, test in [
-            ("set-nx.md", "java", f"{SPRING_TESTS}/MigrationPagesTest.java"),
-            ("mongodb-counter.md", "java", f"{SPRING_TESTS}/MigrationPagesTest.java"),
-            ("zookeeper.md", "java", f"{SPRING_TESTS}/MigrationPagesTest.java"),
-            ("redisson.md", "java", f"{SPRING_TESTS}/RedissonPageTest.java"),
-            ("lock4j.md", "java", f"{SPRING_TESTS}/Lock4jTest.java"),
             ("README.md", "java", "tests/e2e/interop/test_java_pages.py"),
-            ("shedlock.md", "java", "tests/e2e/interop/test_java_pages.py"),
-            ("redlock.md", "js", "bindings/node/tests/migrate.test.mjs"),
-            ("mongodb-counter.md", "python", "bindings/python/tests/test_migration_docs.py"),
-            ("zookeeper.md", "python", "bindings/python/tests/test_migration_docs.py"),
+            ("libraries.md", "java", "tests/e2e/interop/test_java_pages.py"),
+            ("libraries.md", "js", "bindings/node/tests/migrate.test.mjs"),
+            ("libraries.md", "python", "bindings/python/tests/test_migration_docs.py"),
         ]
     ),
     Claim(

@@ -9,12 +9,17 @@ from contextlib import contextmanager
 import pages
 
 MIGRATE = "core/docs/migrate/README.md"
-REDIS_PY = "core/docs/migrate/redis-py.md"
+LIBRARIES = "core/docs/migrate/libraries.md"
+REDIS_PY = "redis-py"
 
 
-def replacement(page: str, old: str) -> list[str]:
-    """Returns the code that the page's table offers in place of `old`."""
-    (row,) = re.findall(rf"^\|[^|]*{re.escape(old)}[^|]*\|(.*)", pages.text(page), re.MULTILINE)
+def section(library: str) -> str:
+    return pages.text(LIBRARIES).split(f"\n## {library}\n")[1].split("\n## ")[0]
+
+
+def replacement(library: str, old: str) -> list[str]:
+    """Returns the code that a library's table offers in place of `old`."""
+    (row,) = re.findall(rf"^\|[^|]*{re.escape(old)}[^|]*\|(.*)", section(library), re.MULTILINE)
     return re.findall(r"`([^`]+)`", row)
 
 

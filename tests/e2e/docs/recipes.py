@@ -1,4 +1,4 @@
-"""The recipes for FastAPI and Django, with the plain lock or after their second step."""
+"""The code of the recipes. Those for FastAPI and Django come with or without the fence."""
 
 import re
 
@@ -6,12 +6,19 @@ import pages
 import pytest
 
 PAGE = "core/docs/frameworks.md"
+LEADERS = {"python": "python/jobs/leader.py", "js": "node/jobs/leader.mjs"}
 
 plain_and_fenced = pytest.mark.parametrize("fenced", [False, True], ids=["plain", "fenced"])
 
 
+def example(file: str) -> str:
+    """Returns a file of examples/, without the imports of code that the test puts in front."""
+    own = r"(?m)^(from (yours|celery_task) import .*|import .* from './yours.mjs')\n"
+    return re.sub(own, "", pages.text(f"examples/{file}"))
+
+
 def replaced(code: str, old: str, new: str) -> str:
-    assert old in code, f"the page no longer has {old}"
+    assert old in code, f"the recipe no longer has {old}"
     return code.replace(old, new)
 
 
@@ -32,7 +39,7 @@ def fastapi(fenced: bool) -> str:
 
 
 def django(fenced: bool) -> str:
-    code = pages.code(PAGE, "python", "Django")
+    code = example("python/frameworks/django_sale.py")
     if not fenced:
         return code
     code = replaced(code, "with lock, transaction.atomic(durable=True):", offered("with atomic("))

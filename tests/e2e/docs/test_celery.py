@@ -7,7 +7,6 @@ import sys
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 
-import pages
 import programs
 import pytest
 import recipes
@@ -16,7 +15,6 @@ from services import Process, Service, wait_until, with_ttl
 
 pytestmark = pytest.mark.slow
 
-JOBS = "core/docs/jobs.md"
 STEPS = ("begin", "end", "SUCCESS", "FAILURE")
 
 REPORTS = """
@@ -53,9 +51,9 @@ class Recipe:
 
 
 OWN_WORK = "from steps import work as send_parcel, work as write_export\n"
-SHIP = Recipe(OWN_WORK + pages.code(JOBS, "python", "Celery"), "order/1", "ship.delay(1)")
+SHIP = Recipe(OWN_WORK + recipes.example("python/jobs/celery_task.py"), "order/1", "ship.delay(1)")
 EXPORT = Recipe(
-    SHIP.code + pages.code(JOBS, "python", "From a request to a job"),
+    SHIP.code + recipes.example("python/jobs/celery_export.py"),
     "export/1",
     "assert request_export(1) and not request_export(1)",
 )

@@ -14,13 +14,13 @@ import pytest
 from kazoo.client import KazooClient
 from kazoo.exceptions import ConnectionClosedError
 from kazoo.handlers.threading import KazooTimeoutError
-from migration import own_server, replacement
+from migration import LIBRARIES, own_server, replacement
 from services import wait_until
 
 pytestmark = pytest.mark.slow
 
-PAGE = "core/docs/migrate/zookeeper.md"
-EXAMPLE = pages.code(PAGE, "python")
+KAZOO = "Curator and kazoo"
+EXAMPLE = pages.code(LIBRARIES, "python", KAZOO)
 SESSION_TIMEOUT = 10  # kazoo's default
 Server = tuple[str, Callable[[str], None]]
 
@@ -62,7 +62,7 @@ def instances(server: Server) -> Iterator[Instances]:
 
 
 def error_for(old: str) -> type[Exception]:
-    error: type[Exception] = getattr(fencelock, replacement(PAGE, old)[0])
+    error: type[Exception] = getattr(fencelock, replacement(KAZOO, old)[0])
     return error
 
 
@@ -112,7 +112,7 @@ def test_an_outage_fails_an_acquire_that_kazoo_completes_later(
 
 
 def test_the_replacement_of_is_acquired(instances: Instances) -> None:
-    here, elsewhere = replacement(PAGE, "`is_acquired`")
+    here, elsewhere = replacement(KAZOO, "`is_acquired`")
     new, old = instances.new(), instances.old("other")
     assert eval(here, new) is old.is_acquired is False
     new["lease"] = new["lock"].acquire()
@@ -126,7 +126,7 @@ def test_the_replacement_of_is_acquired(instances: Instances) -> None:
 def test_the_replacement_of_stop_frees_the_lock_and_needs_a_new_client(
     instances: Instances,
 ) -> None:
-    _, stop = replacement(PAGE, "`stop()`")
+    _, stop = replacement(KAZOO, "`stop()`")
     for _ in range(2):
         old = instances.old()
         assert old.acquire(blocking=False)

@@ -15,7 +15,7 @@ import programs
 import pytest
 import recipes
 import redis
-from migration import REDIS_PY, own_server, replacement
+from migration import REDIS_PY, own_server, replacement, section
 from redis import Redis
 from services import Service, wait_until, with_ttl
 
@@ -128,7 +128,7 @@ def test_g1_the_replacement_of_a_lock_in_djangos_cache_shares_its_key(
     from django.core.cache.backends.base import BaseCache
 
     cache = BaseCache({"KEY_PREFIX": service.prefix})
-    (new,) = re.findall(r"`(client\.lock\(cache.*?)`", pages.text(REDIS_PY))
+    (new,) = re.findall(r"`(client\.lock\(cache.*?)`", section(REDIS_PY))
     with (
         fencelock.connect(server, prefix="") as client,
         server.lock(cache.make_key("import"), timeout=300),
@@ -233,15 +233,13 @@ def test_g13_after_term_a_queue_worker_ends_and_loses_no_job(
 
 
 def test_g13_a_leader_in_a_thread_ends_its_work_and_releases_at_exit(service: Service) -> None:
-    jobs = "core/docs/jobs.md"
-    loop = pages.code(jobs, "python", "Leader election").partition("signal.signal")[0]
-    arguments = "".join(re.findall(r"`campaign` in a thread with `(.*?)`", pages.text(jobs)))
-    program = f"""
+    loop = recipes.example("python/jobs/leader.py").partition("signal.signal")[0]
+    program = """
 import atexit, sys, threading
 from steps import report, work as take_one_unit
 
 signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
-thread = threading.Thread(target=campaign, {arguments})
+thread = threading.Thread(target=campaign, daemon=True)
 atexit.register(lambda: (client.close(), report("closed"), thread.join()))
 thread.start()
 while True:
@@ -263,7 +261,7 @@ while True:
 def test_the_fastapi_recipe_works_after_its_lifespan_has_ended(
     service: Service, fenced: bool
 ) -> None:
-    lifespan = pages.code(recipes.PAGE, "python", "Shutdown and background tasks")
+    lifespan = recipes.example("python/frameworks/fastapi_lifespan.py")
     code = recipes.replaced(recipes.fastapi(fenced), "app = FastAPI()\n", lifespan)
     calls = """
 from fastapi.testclient import TestClient
@@ -294,11 +292,8 @@ def test_each_test_begins_with_free_locks(attempt):
 
 
 def write_module_level_client(service: Service, url: str) -> None:
-    locks, conftest = (
-        block.code
-        for block in pages.blocks("core/docs/testing.md")
-        if block.heading == "A client at module level"
-    )
+    locks = recipes.example("python/testing/module_client/locks.py")
+    conftest = recipes.example("python/testing/module_client/conftest.py")
     (service.folder / "locks.py").write_text(recipes.replaced(locks, "redis://127.0.0.1/", url))
     (service.folder / "conftest.py").write_text(conftest)
     (service.folder / "test_service.py").write_text(TESTS)

@@ -1,12 +1,14 @@
-"""The recipes only define endpoints and tasks, so these tests call them."""
+"""The recipes only define endpoints, tasks and tests, so these tests call them."""
 
 import random
 from pathlib import Path
 
 import pages
 import programs
+import psycopg
 import pytest
 import recipes
+from fencelock import _native
 
 pytestmark = pytest.mark.slow
 
@@ -76,5 +78,31 @@ for _ in range(2):
 assert done[1:] == ["carts"]
 """
     own = "done = []\nsend_parcel = done.append\ndelete_old_carts = lambda: done.append('carts')"
-    code = "\n".join(pages.code(JOBS, "python", heading) for heading in ("Celery", "APScheduler"))
+    code = recipes.example("python/jobs/celery_task.py") + pages.code(JOBS, "python", "APScheduler")
     run(code, own, calls, tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("page", "heading", "file"),
+    [
+        (recipes.PAGE, "Django", "python/frameworks/django_sale.py"),
+        (JOBS, "Celery", "python/jobs/celery_task.py"),
+        (JOBS, "Leader election", "python/jobs/leader.py"),
+    ],
+)
+def test_an_excerpt_has_the_lines_of_its_file(page: str, heading: str, file: str) -> None:
+    # Each `in` consumes the iterator, so the lines must come in the same order.
+    rest = (line.strip() for line in recipes.example(file).splitlines())
+    excerpt = pages.code(page, "python", heading).splitlines()
+    assert [line for line in excerpt if line.strip() not in rest] == []
+
+
+def test_the_example_of_tests_in_python_passes(tmp_path: Path) -> None:
+    programs.run_page("python", recipes.example("python/testing/test_checkout.py"), tmp_path)
+
+
+def test_the_example_of_tests_in_node_passes(tmp_path: Path) -> None:
+    table = _native.fence_table("postgresql").replace("TABLE", "TABLE IF NOT EXISTS")
+    with psycopg.connect(programs.server("postgresql")) as connection:
+        connection.execute(table)
+    programs.run_page("js", recipes.example("node/testing/checkout.test.mjs"), tmp_path)

@@ -23,14 +23,15 @@ import psycopg
 import pytest
 import recipes
 import redis_lock
-from migration import REDIS_PY, own_server
+from migration import MIGRATE, REDIS_PY, own_server
 from recipes import replaced
 from redis import Redis
 from services import Service, wait_until
 
 pytestmark = pytest.mark.slow
 
-SET_NX = "Your own `SET NX`"
+SET_NX = "From `SET NX`"
+DJANGO_REDIS = recipes.example("python/migrate/django_redis_view.py")
 STOCK = 100_000
 TABLES = f"""
 CREATE TABLE users AS SELECT 1 AS id, 0 AS visits;
@@ -143,6 +144,20 @@ def keep_buying(_):
 with concurrent.futures.ThreadPoolExecutor(2) as pool:
     list(pool.map(keep_buying, range(2)))
 """
+OLD_REDIS_PY = """
+import redis
+
+server = redis.Redis.from_url("redis://127.0.0.1/0")
+
+def buy(product_id):
+    try:
+        with server.lock(f"lock:product/{product_id}", timeout=60, blocking_timeout=5):
+            with engine.begin() as connection:
+                sell_one_unit(connection, product_id)
+    except redis.exceptions.LockError:
+        return False
+    return True
+"""
 OLD_SET_NX = """
 import redis, uuid
 
@@ -182,12 +197,10 @@ buy = lambda pk: Client().post(f"/{pk}").status_code
 
 
 def before_and_after(old_lock: str) -> tuple[str, str]:
-    """Returns the old and the new sale, for redis-py's lock or for the page's section on SET NX."""
-    before, after = (pages.code(REDIS_PY, "python", each) for each in ("Before", "After"))
+    """Returns the old and the new sale, for redis-py's lock or a SET NX that only tries once."""
+    before, after = OLD_REDIS_PY, pages.code(MIGRATE, "python", SET_NX)
     if old_lock == SET_NX:
-        section = pages.text(REDIS_PY).split(f"## {SET_NX}")[1].split("\n## ")[0]
-        (timeout,) = re.findall(r"`(timeout=.*?)`", section)
-        before, after = OLD_SET_NX, replaced(after, "timeout=5", timeout)
+        before, after = OLD_SET_NX, replaced(after, "timeout=5", "timeout=0")
     return SQLALCHEMY + before, SQLALCHEMY + after
 
 
@@ -219,7 +232,7 @@ def test_g1_only_the_old_key_keeps_a_rollout_from_losing_updates(
 def test_g1_only_the_old_key_keeps_a_django_view_from_losing_updates(
     service: Service, shop: Shop, removed: str
 ) -> None:
-    after = replaced(pages.code(REDIS_PY, "python", "Django"), removed, "")
+    after = replaced(DJANGO_REDIS, removed, "")
     old, new = (DJANGO + view + AS_FUNCTION for view in (OLD_VIEW, after))
     assert bool(lost_in_rollout(service, shop, old, new)) == bool(removed)
 
@@ -328,7 +341,7 @@ def test_g1_the_django_recipe_survives_double_clicks_under_atomic_requests(
 
 
 def test_g1_a_class_based_view_survives_double_clicks(service: Service, shop: Shop) -> None:
-    (decorator,) = re.findall(r"`(@method_decorator.*?)`", pages.text(recipes.PAGE))
+    (decorator,) = re.findall(r"`(@method_decorator.*?)`", recipes.django(fenced=False))
     view = f"""
 from django.utils.decorators import method_decorator
 from django.views import View
@@ -375,7 +388,7 @@ class Example:
         self.service, self.shop, self.url = service, shop, url
         self.redis = Redis.from_url(url)
         if name == "Django":
-            self.code = DJANGO + pages.code(REDIS_PY, "python", name) + AS_FUNCTION
+            self.code = DJANGO + DJANGO_REDIS + AS_FUNCTION
             self.key = "shop:1:product/1"
         else:
             _, self.code = before_and_after(name)

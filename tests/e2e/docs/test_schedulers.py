@@ -17,6 +17,7 @@ import pytest
 pytestmark = pytest.mark.slow
 
 JOBS = "core/docs/jobs.md"
+UNIT = pages.text("examples/systemd/report.service")
 FENCELOCK = programs.INSTALLED / "bin" / "fencelock"
 SKIPPED = 99
 # A script that dies of TERM at once, while its worker continues until its input ends.
@@ -33,7 +34,7 @@ class Recipe:
     """One command line of the page, with a lock name that no other test uses."""
 
     def __init__(self, scheduler: str) -> None:
-        cron, systemd = re.findall(r"fencelock run .* --(?= )", pages.code(JOBS, "text"))
+        cron, systemd = re.findall(r"fencelock run .* --(?= )", pages.code(JOBS, "text") + UNIT)
         (pod,) = re.findall(r"command: (.*)", pages.code(JOBS, "yaml"))
         lines = {"cron": cron, "systemd": systemd, "kubernetes": shlex.join(json.loads(pod)[:-1])}
         self.words = shlex.split(programs.of_this_run(lines[scheduler]))[1:]
@@ -96,7 +97,7 @@ def test_a_second_run_within_min_hold_is_skipped_and_says_so(recipe: Recipe, cod
 
 
 def test_the_unit_accepts_a_skipped_run_and_only_signals_fencelock() -> None:
-    settings = set(pages.code(JOBS, "text").splitlines())
+    settings = set(UNIT.splitlines())
     assert {f"SuccessExitStatus={SKIPPED}", "KillMode=mixed"} <= settings
 
 

@@ -7,11 +7,10 @@ import sys
 from contextlib import closing
 from http.client import HTTPConnection
 
-import pages
 import programs
 import pytest
 import recipes
-from recipes import PAGE, plain_and_fenced
+from recipes import example, plain_and_fenced
 from services import Process, Service, wait_until, with_ttl
 
 pytestmark = pytest.mark.slow
@@ -84,10 +83,10 @@ class Server:
     ) -> None:
         code = recipes.fastapi(fenced)
         if background:
-            lifespan = pages.code(PAGE, "python", "Shutdown and background tasks")
+            lifespan = example("python/frameworks/fastapi_lifespan.py")
             code = code.replace("app = FastAPI()\n", lifespan).replace("sleep(60)", "sleep(0.1)")
         if chat:
-            code += CHAT + pages.code(PAGE, "python", "A streamed response")
+            code += CHAT + example("python/frameworks/fastapi_stream.py")
         service.write("page.py", OWN, with_ttl(code, 300))
         with socket.create_server(("127.0.0.1", 0)) as probe:
             self.port = probe.getsockname()[1]

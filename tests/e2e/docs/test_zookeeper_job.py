@@ -11,6 +11,7 @@ import fencelock
 import pages
 import programs
 import pytest
+from recipes import example
 from services import Process, Service, wait_until
 
 pytestmark = pytest.mark.slow
@@ -56,11 +57,12 @@ def rival() -> Iterator[fencelock.Client]:
 def start(language: str, name: str, service: Service, monkeypatch: pytest.MonkeyPatch) -> Start:
     """Returns a function that starts the job on one more server, with 10 s in place of 30 s."""
     url = programs.server("zookeeper")
-    code = pages.code("core/docs/jobs.md", language, HEADING).replace(" 30", " 10")
     if language == "python":
+        code = example("python/jobs/zookeeper_job.py").replace(" 30", " 10")
         code = code.replace("zookeeper://127.0.0.1/", url).replace("nightly", name)
         service.write("page.py", WORK, code, "clean_up()")
         return lambda: service.python("page.py")
+    code = pages.code("core/docs/jobs.md", "sh", HEADING).replace(" 30", " 10")
     monkeypatch.setenv("FENCELOCK_URL", url)
     monkeypatch.setenv("PATH", f"{programs.INSTALLED / 'bin'}:{os.environ['PATH']}")
     service.write("job.py", WORK, "delete_old_carts()")

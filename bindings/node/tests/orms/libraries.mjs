@@ -1,4 +1,4 @@
-// Opens each library of frameworks.md, by its name on that page. An entry returns:
+// Opens each library of examples/node/frameworks/adapters.mjs. An entry returns:
 //
 // - `names`, the variables that the recipe uses
 // - `read`, `sell`, `commit` and `fail`, as scenarios.mjs describes them

@@ -1,4 +1,4 @@
-// The sale of one unit in each library of the table of adapters in frameworks.md. An entry takes
+// The sale of one unit in each library of examples/node/frameworks/adapters.mjs. An entry takes
 // the `names` of libraries.mjs, and returns the body of a transaction.
 
 import { eq } from 'drizzle-orm'

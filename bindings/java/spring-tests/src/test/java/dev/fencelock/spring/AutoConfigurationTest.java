@@ -234,7 +234,7 @@ class AutoConfigurationTest {
                 });
     }
 
-    /** This order is why jobs.md advises a lock for each piece of the leader's work. */
+    /** This order is why examples/java/jobs advises a lock for each piece of the leader's work. */
     @Test
     @Tag("slow")
     void aStoppedLeaderReleasesBeforeOnRevoked() {

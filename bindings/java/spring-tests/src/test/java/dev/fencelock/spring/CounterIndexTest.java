@@ -30,11 +30,9 @@ import org.springframework.data.mongodb.core.query.Criteria;
 import org.springframework.data.mongodb.core.query.Query;
 import org.springframework.data.mongodb.core.query.Update;
 
-/** Runs old counters on the index that mongodb-counter.md asks for. */
+/** Runs old counters on the index that libraries.md asks for. */
 @Tag("slow")
 class CounterIndexTest {
-    private static final String PAGE = "mongodb-counter.md";
-
     private MongoShop shop;
     private Release before;
     private App app;
@@ -51,7 +49,7 @@ class CounterIndexTest {
     /** Creates the index with the arguments of the page's command. */
     static void createIndex(MongoDatabase database) throws IOException {
         Matcher command =
-                Pattern.compile("`db\\.locks\\.createIndex\\((.*?), (.*?)\\)`").matcher(Release.page(PAGE));
+                Pattern.compile("`db\\.locks\\.createIndex\\((.*?), (.*?)\\)`").matcher(Release.section("libraries.md", "A MongoDB counter"));
         assertTrue(command.find(), "the page no longer creates an index");
         Document index = Document.parse(command.group(2))
                 .append("key", Document.parse(command.group(1)))
@@ -65,7 +63,7 @@ class CounterIndexTest {
         createIndex(shop.database);
         // The old lock isn't renewed, so it could expire on a busy machine.
         before = new Release(
-                folder, Release.replace(Release.section(PAGE, "A Spring service", "Before"), "10_000", "600_000"));
+                folder, Release.replace(Release.example("mongodb-counter/before"), "10_000", "600_000"));
         app = before.start(shop.app());
         mongo = app.bean(MongoTemplate.class);
     }

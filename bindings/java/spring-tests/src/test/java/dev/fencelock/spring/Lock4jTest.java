@@ -92,8 +92,7 @@ class Lock4jTest {
 
     @BeforeAll
     static void start(@TempDir Path folder) throws IOException {
-        String page = Release.page("lock4j.md");
-        release = new Release(folder, page);
+        release = new Release(folder, Release.example("lock4j"));
         before = release.start(app(), "lock4j.primary-executor=" + RedisTemplateLockExecutor.class.getName());
         after = release.start(app());
     }
@@ -150,8 +149,6 @@ class Lock4jTest {
     @ParameterizedTest
     @ValueSource(ints = {1, 2})
     void g1WithAnOldLockInsideATransactionEachDeploymentRunsNextToTheLast(int deployment) throws Exception {
-        assertThat(Release.section("README.md", "Two deployments", "An old lock inside a transaction"))
-                .contains("@Locked(\"item/#{#ids}\")", "@Locked(\"item/#{#id}\")");
         Map<String, Integer> counters = new ConcurrentHashMap<>();
         Consumer<String> increment = item -> {
             int read = counters.getOrDefault(item, 0);

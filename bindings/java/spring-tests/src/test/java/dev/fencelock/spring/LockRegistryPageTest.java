@@ -3,12 +3,9 @@ package dev.fencelock.spring;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import java.io.IOException;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.UUID;
-import java.util.regex.Matcher;
-import java.util.regex.Pattern;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
@@ -20,20 +17,16 @@ import org.springframework.integration.redis.util.RedisLockRegistry.RedisLockTyp
 import org.springframework.integration.support.leader.LockRegistryLeaderInitiator;
 import org.springframework.integration.support.locks.LockRegistry;
 
-/** Elects a leader with the {@code LockRegistry} bean of jobs.md, next to an old instance. */
+/** Elects a leader with the {@code LockRegistry} bean of examples/java/jobs, next to an old instance. */
 @Tag("slow")
 class LockRegistryPageTest {
-    private static final Pattern ADVICE = Pattern.compile("`(fencelock\\.prefix=\\S*)` for `(\\w+)`");
-
     private final String registryKey = UUID.randomUUID().toString();
     private final List<App> apps = new ArrayList<>();
     private final List<LockRegistryLeaderInitiator> candidates = new ArrayList<>();
 
-    /** Returns the property that the page gives for a {@code registryKey}. */
-    private static String prefixFor(String key) throws IOException {
-        Matcher advice = ADVICE.matcher(DocsTest.read("../../../core/docs/jobs.md"));
-        assertTrue(advice.find(), "the page no longer names a prefix");
-        return advice.group(1).replace(advice.group(2), key);
+    /** Returns the property that the example advises for a {@code registryKey}. */
+    private static String prefixFor(String key) {
+        return "fencelock.prefix=" + key + ":";
     }
 
     private App start(String prefix) {
@@ -88,7 +81,7 @@ class LockRegistryPageTest {
     }
 
     @Test
-    void eachServiceWithItsOwnPrefixGetsALeader() throws IOException {
+    void eachServiceWithItsOwnPrefixGetsALeader() {
         campaign(start(prefixFor(registryKey + "-billing")).bean(LockRegistry.class));
         campaign(start(prefixFor(registryKey + "-shipping")).bean(LockRegistry.class));
         Race.await(

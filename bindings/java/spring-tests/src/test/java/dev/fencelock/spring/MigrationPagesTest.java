@@ -1,5 +1,6 @@
 package dev.fencelock.spring;
 
+import static dev.fencelock.spring.Release.example;
 import static dev.fencelock.spring.Release.replace;
 import static dev.fencelock.spring.Release.withShortMaxHold;
 import static org.junit.jupiter.api.Assertions.assertEquals;
@@ -32,8 +33,6 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.CyclicBarrier;
 import java.util.function.Supplier;
-import java.util.regex.Matcher;
-import java.util.regex.Pattern;
 import javax.sql.DataSource;
 import org.I0Itec.zkclient.ZkClient;
 import org.bson.Document;
@@ -54,7 +53,7 @@ import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.util.ReflectionUtils;
 
 /**
- * Runs the Spring code of the pages on Redis, MongoDB and ZooKeeper, before and after the migration.
+ * Runs the services of examples/migrate on Redis, MongoDB and ZooKeeper, before and after the migration.
  *
  * <p>Each instance of a service is an application context. In a race, the first caller pauses after
  * its read, and the test ends its lock on the server, as the expiry would.
@@ -64,6 +63,7 @@ class MigrationPagesTest {
     private static final int THREADS = 20;
     private static final int CALLS = 2 * THREADS;
     private static final int STOCK = 30;
+    private static final String TRANSACTIONAL = "@org.springframework.transaction.annotation.Transactional";
 
     /** Tells a buyer who found no stock from one who found the lock taken. */
     private static final ThreadLocal<Boolean> HAS_READ = new ThreadLocal<>();
@@ -104,15 +104,6 @@ class MigrationPagesTest {
         return read;
     }
 
-    /** Returns the text below a heading, in the Spring example of the old lock on a backend. */
-    private static String section(String backend, String heading) throws IOException {
-        if (backend.equals("Redis")) {
-            return Release.section("set-nx.md", "Spring", heading);
-        }
-        String page = backend.equals("MongoDB") ? "mongodb-counter.md" : "zookeeper.md";
-        return Release.section(page, "A Spring service", heading);
-    }
-
     /** Calls a method of a bean, whose class only exists at run time. */
     static Object call(App app, String bean, String name, Object... arguments) {
         Object service = app.context().getBean(bean);
@@ -120,15 +111,9 @@ class MigrationPagesTest {
         return ReflectionUtils.invokeMethod(method, service, arguments);
     }
 
-    /** Returns the annotations that the page's second step gives the service. */
-    private static String fenceAnnotations(String backend) throws IOException {
-        Matcher annotations = Pattern.compile("`(@Locked\\(.*?)`").matcher(section(backend, "Add the fence"));
-        assertTrue(annotations.find());
-        return annotations.group(1);
-    }
-
-    private static String withFence(String backend, String code) throws IOException {
-        return code.replaceFirst("@Locked\\(.*", fenceAnnotations(backend)) + section(backend, "Add the fence");
+    /** Adds the fence to the code's {@code @Locked}, and puts further annotations after it. */
+    private static String withFence(String code, String annotations) {
+        return code.replaceFirst("(@Locked\\(.*)\\)", "$1, fence = true) " + annotations);
     }
 
     /** Has the state that the tests of one page share. */
@@ -202,8 +187,7 @@ class MigrationPagesTest {
             attempt.get().get().close();
         }
 
-        void assertRemedyBelongsToNoThread(String backend, App app) throws IOException {
-            assertTrue(section(backend, "After").contains("tryAcquireAsync()"));
+        void assertRemedyBelongsToNoThread(App app) {
             NamedLock lock = app.bean(Fencelock.class).lock("passed-on");
             assertBelongsToNoThread(() -> lock.tryAcquireAsync().join());
         }
@@ -233,13 +217,13 @@ class MigrationPagesTest {
             database = closeLater(new Database("postgresql"));
             database.run("DROP TABLE fencelock_fence"); // the plain lock needs no table
 
-            String code = replace(section("Redis", "Before"), "lock:product", id + ":product");
+            String code = replace(example("set-nx/before"), "lock:product", id + ":product");
             Release before = release(replace(code, "10, 10, TimeUnit.SECONDS", "50, 50, TimeUnit.MILLISECONDS"));
             old1 = before.start(app());
             old2 = before.start(app());
             redis = old1.bean(StringRedisTemplate.class);
 
-            newCode = replace(section("Redis", "After"), "prefix: \"lock:", "prefix: \"" + id + ":");
+            newCode = replace(example("set-nx/after"), "prefix: \"lock:", "prefix: \"" + id + ":");
             Release after = release(newCode);
             new1 = after.start(app());
             new2 = after.start(app());
@@ -289,7 +273,7 @@ class MigrationPagesTest {
 
         @Test
         void maxHoldFreesALockThatTheHelpersCallerForgets() throws IOException {
-            App app = release(withShortMaxHold(section("Redis", "A lock that outlives")) + newCode)
+            App app = release(withShortMaxHold(example("set-nx/helper")) + newCode)
                     .start(app());
             Checks.endsAtMaxHold(app, "forgotten", () -> {
                 try (RustLock held = (RustLock) ((Optional<?>) call(app, "redisLock", "tryLock", "forgotten")).get()) {
@@ -308,7 +292,7 @@ class MigrationPagesTest {
         @Test
         void g1AHelperThatReturnsItsLockExcludesOldInstancesAndItsOwnThread() throws IOException {
             App app =
-                    release(section("Redis", "A lock that outlives") + newCode).start(app());
+                    release(example("set-nx/helper") + newCode).start(app());
             Supplier<Optional<RustLock>> attempt =
                     () -> ((Optional<?>) call(app, "redisLock", "tryLock", "product/1")).map(RustLock.class::cast);
             assertBelongsToNoThread(attempt);
@@ -340,7 +324,7 @@ class MigrationPagesTest {
 
         @Test
         void g11WithAnSqlTransactionAPauseSellsTheLastUnitOnce() throws IOException {
-            Release fenced = release(withFence("Redis", newCode));
+            Release fenced = release(withFence(newCode, ""));
             App paused = fenced.start(app(), "fencelock.jdbc.initialize-schema=always");
             App next = fenced.start(app());
             List<Object> results = new CopyOnWriteArrayList<>();
@@ -362,15 +346,15 @@ class MigrationPagesTest {
         @BeforeAll
         void start() throws IOException {
             shop = createShop(url);
-            String oldCode = section("MongoDB", "Before");
-            newCode = replace(section("MongoDB", "After"), PAGE_URL, ownLocks(url));
+            String oldCode = example("mongodb-counter/before");
+            newCode = replace(example("mongodb-counter/after"), PAGE_URL, ownLocks(url));
 
             // The old lock isn't renewed, so it could expire on a busy machine.
             oldCode = replace(oldCode, "10_000", "600_000");
             Release before = release(oldCode);
             old1 = before.start(app(url));
             old2 = before.start(app(url));
-            both = release(section("MongoDB", "Roll it out") + newCode + oldCode)
+            both = release(example("mongodb-counter/deployment-1") + newCode + oldCode)
                     .start(app(url));
             Release after = release(newCode);
             new1 = after.start(app(url));
@@ -437,8 +421,8 @@ class MigrationPagesTest {
         }
 
         @Test
-        void g1ALockForAWorkerExcludesItsOwnThread() throws IOException {
-            assertRemedyBelongsToNoThread("MongoDB", new1);
+        void g1ALockForAWorkerExcludesItsOwnThread() {
+            assertRemedyBelongsToNoThread(new1);
         }
 
         @Test
@@ -459,7 +443,7 @@ class MigrationPagesTest {
         @Test
         void g11WithAMongoTransactionAPauseSellsTheLastUnitOnce() throws IOException {
             setStock(shop, 1);
-            Release fenced = release(withFence("MongoDB", newCode));
+            Release fenced = release(withFence(newCode, TRANSACTIONAL) + example("mongodb-counter/fence"));
             App paused = fenced.start(app(url));
             App impatient = fenced.start(app(url), "fencelock.timeout=1s");
             List<Object> results = new CopyOnWriteArrayList<>();
@@ -473,7 +457,7 @@ class MigrationPagesTest {
         void g1AStandaloneServerSellsEachUnitOnceWithoutTheFence() throws IOException {
             String server = Database.serverUrl("mongodb_standalone");
             MongoDatabase database = createShop(server);
-            String code = replace(section("MongoDB", "After"), PAGE_URL, ownLocks(server));
+            String code = replace(example("mongodb-counter/after"), PAGE_URL, ownLocks(server));
             Release unfenced = release(code);
             assertSellsEachUnitOnce(database, unfenced.start(app(server)), unfenced.start(app(server)));
         }
@@ -495,17 +479,17 @@ class MigrationPagesTest {
             closeLater(zk::close);
             closeLater(() -> zk.deleteRecursive("/" + id));
 
-            String service = section("ZooKeeper", "A Spring service");
-            Release before = release(service + own("Before"));
+            String service = example("zookeeper");
+            Release before = release(service + own("before"));
             old1 = before.start(app());
             old2 = before.start(app());
-            Release after = release(service + own("After"));
+            Release after = release(service + own("after"));
             new1 = after.start(app());
             new2 = after.start(app());
         }
 
-        private String own(String heading) throws IOException {
-            return replace(replace(section("ZooKeeper", heading), "127.0.0.1:2181", hosts), "/locks", "/" + id);
+        private String own(String step) throws IOException {
+            return replace(replace(example("zookeeper/" + step), "127.0.0.1:2181", hosts), "/locks", "/" + id);
         }
 
         private App app() {
@@ -536,13 +520,13 @@ class MigrationPagesTest {
         }
 
         @Test
-        void g1ALockForAWorkerExcludesItsOwnThread() throws IOException {
-            assertRemedyBelongsToNoThread("ZooKeeper", new1);
+        void g1ALockForAWorkerExcludesItsOwnThread() {
+            assertRemedyBelongsToNoThread(new1);
         }
 
         @Test
         void maxHoldFreesTheLockOfAHangingOrder() throws IOException {
-            App app = release(section("ZooKeeper", "A Spring service") + withShortMaxHold(own("After")))
+            App app = release(example("zookeeper") + withShortMaxHold(own("after")))
                     .start(app());
             Checks.endsAtMaxHold(app, "order-code", () -> serve(app));
         }
@@ -564,9 +548,9 @@ class MigrationPagesTest {
 
         @Test
         void g11WithTheAnnotationAPauseGivesOutDistinctCodes() throws IOException {
-            String code = section("ZooKeeper", "A Spring service") + own("After");
+            String code = example("zookeeper") + own("after");
             code = replace(replace(code, "orderLock.lock();", ""), "orderLock.unlock();", "");
-            String annotations = replace(fenceAnnotations("ZooKeeper"), "@Locked", "@dev.fencelock.spring.Locked");
+            String annotations = "@dev.fencelock.spring.Locked(value = \"order-code\", fence = true) " + TRANSACTIONAL;
             Release fenced = release(replace(code, "public String next", annotations + " public String next"));
             App paused = fenced.start(app());
             App next = fenced.start(app());

@@ -4,7 +4,7 @@ import dev.fencelock.Fencelock;
 import org.springframework.context.annotation.Bean;
 import org.springframework.integration.support.locks.LockRegistry;
 
-/** Defines the bean of jobs.md. {@link DocsTest} compares this copy with the page. */
+/** Defines the bean of examples/java/jobs. {@link ExamplesTest} compares this copy with that file. */
 class OwnRegistry {
     @Bean
     LockRegistry lockRegistry(Fencelock client) {

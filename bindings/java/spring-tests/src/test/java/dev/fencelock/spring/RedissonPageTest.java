@@ -24,7 +24,7 @@ import org.redisson.api.RedissonClient;
 import org.redisson.config.Config;
 import org.springframework.context.annotation.Bean;
 
-/** Runs each deployment of redisson.md next to the previous one. Deployment 0 is the old code. */
+/** Runs each deployment of examples/migrate/redisson next to the previous one. Deployment 0 is the old code. */
 @Tag("slow")
 class RedissonPageTest {
     private static final String NAME = "product-" + UUID.randomUUID() + "/";
@@ -48,8 +48,8 @@ class RedissonPageTest {
     static void start() throws IOException {
         database = new Database("postgresql");
         database.run("DROP TABLE fencelock_fence"); // the plain lock needs no table
-        APPS.add(start(section("Before"), new App(database).withoutStarter()));
-        APPS.add(start(section("Deployment 1"), new App(database)));
+        APPS.add(start(step("before"), new App(database).withoutStarter()));
+        APPS.add(start(step("deployment-1"), new App(database)));
         APPS.add(start(deployment2(), new App(database)));
     }
 
@@ -64,12 +64,12 @@ class RedissonPageTest {
 
     /** The classes of deployment 2 hide those of deployment 1. */
     private static String deployment2() throws IOException {
-        return section("Deployment 2") + section("Deployment 1");
+        return step("deployment-2") + step("deployment-1");
     }
 
-    private static String section(String heading) throws IOException {
-        String text = Release.section("redisson.md", heading, heading);
-        return heading.equals("Deployment 1")
+    private static String step(String name) throws IOException {
+        String text = Release.example("redisson/" + name);
+        return name.equals("deployment-1")
                 ? replace(text, "redis://127.0.0.1/0", Database.serverUrl("redis"))
                 : text;
     }

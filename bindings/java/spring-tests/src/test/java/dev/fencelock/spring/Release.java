@@ -14,7 +14,6 @@ import java.util.Collections;
 import java.util.List;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
-import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import javax.tools.ToolProvider;
 import org.springframework.beans.factory.config.YamlPropertiesFactoryBean;
@@ -22,36 +21,9 @@ import org.springframework.core.io.ByteArrayResource;
 import org.springframework.core.io.DefaultResourceLoader;
 import org.springframework.util.ClassUtils;
 
-/** One version of a service, which is built from the Java and YAML blocks of a page on migration. */
+/** One version of a service, which is built from blocks of Java and YAML, as {@link #example} returns them. */
 final class Release implements AutoCloseable {
     private static final Pattern CLASS = Pattern.compile("^public class (\\w+)", Pattern.MULTILINE);
-    private static final Pattern OLD_LOCK = Pattern.compile("src/test/resources/old-locks/\\w+\\.java");
-
-    /** The imports that the pages leave out. */
-    private static final String IMPORTS = Stream.of(
-                    "java.time.*",
-                    "java.util.*",
-                    "java.util.concurrent.*",
-                    "java.util.concurrent.locks.Condition",
-                    "java.util.concurrent.locks.Lock",
-                    "java.util.function.*",
-                    "org.I0Itec.zkclient.*",
-                    "org.bson.Document",
-                    "org.redisson.api.RLock",
-                    "org.redisson.api.RedissonClient",
-                    "org.springframework.beans.factory.annotation.*",
-                    "org.springframework.context.annotation.*",
-                    "org.springframework.core.annotation.Order",
-                    "org.springframework.data.mongodb.*",
-                    "org.springframework.data.mongodb.core.*",
-                    "org.springframework.data.mongodb.core.query.*",
-                    "org.springframework.data.redis.core.*",
-                    "org.springframework.data.redis.core.script.*",
-                    "org.springframework.jdbc.core.*",
-                    "org.springframework.stereotype.*",
-                    "org.springframework.transaction.annotation.*",
-                    "org.springframework.transaction.support.*")
-            .collect(Collectors.joining("; import ", "import ", ";\n"));
 
     private final List<String> classes = new ArrayList<>();
     private final List<App> instances = new ArrayList<>();
@@ -72,7 +44,7 @@ final class Release implements AutoCloseable {
             if (!classes.contains(name.group(1))) {
                 classes.add(name.group(1));
                 Path file = folder.resolve(name.group(1) + ".java");
-                command.add(Files.writeString(file, IMPORTS + code).toString());
+                command.add(Files.writeString(file, code).toString());
             }
         }
         assertEquals(0, ToolProvider.getSystemJavaCompiler().run(null, null, null, command.toArray(new String[0])));
@@ -85,29 +57,27 @@ final class Release implements AutoCloseable {
         settings = yaml.getObject().entrySet().stream().map(Object::toString).toList();
     }
 
-    /** Returns a page on migration. */
-    static String page(String file) throws IOException {
-        return Files.readString(Path.of("../../../core/docs/migrate", file));
+    /** Returns the files in a folder of examples/migrate, without its subfolders, as blocks of code. */
+    static String example(String folder) throws IOException {
+        StringBuilder text = new StringBuilder();
+        try (Stream<Path> files = Files.list(Path.of("../../../examples/migrate", folder))) {
+            for (Path file : files.filter(Files::isRegularFile).sorted().toList()) {
+                String language = file.toString().endsWith(".java") ? "java" : "yaml";
+                text.append("```" + language + "\n" + Files.readString(file) + "```\n");
+            }
+        }
+        return text.toString();
     }
 
-    /** Returns the text below a heading, in one part of a page on migration, with any old lock that it links to. */
-    static String section(String file, String title, String heading) throws IOException {
-        String text = Stream.of(page(file).split("\n## "))
-                .filter(part -> part.startsWith(title))
-                .flatMap(part -> Stream.of(part.split("\n### ")))
-                .filter(section -> section.startsWith(heading))
-                .findFirst()
-                .orElseThrow(() -> new AssertionError(title + " has no heading " + heading));
-        Matcher link = OLD_LOCK.matcher(text);
-        if (!link.find()) {
-            return text;
-        }
-        return text + "\n```java\n" + Files.readString(Path.of(link.group())) + "```\n";
+    /** Returns a section of a page on migration. */
+    static String section(String file, String heading) throws IOException {
+        String page = Files.readString(Path.of("../../../core/docs/migrate", file));
+        return page.split("\n## " + heading + "\n")[1].split("\n## ")[0];
     }
 
     /** Replaces a part, which the text must have. */
     static String replace(String text, String part, String replacement) {
-        assertTrue(text.contains(part), "the page no longer has " + part);
+        assertTrue(text.contains(part), "the code no longer has " + part);
         return text.replace(part, replacement);
     }
 
@@ -126,7 +96,7 @@ final class Release implements AutoCloseable {
         return found;
     }
 
-    /** Starts an instance with the page's beans and settings, and then with these settings. */
+    /** Starts an instance with the release's beans and settings, and then with these settings. */
     App start(App app, String... overrides) {
         instances.add(app);
         classes.forEach(name -> app.beans(ClassUtils.resolveClassName(name, loader)));

@@ -135,7 +135,7 @@ public class ScheduledJobTest {
 
     @Test
     void theMigrationGuidesRenewalLastsForTheJobButNotBeyondMinHold() throws Exception {
-        String section = Release.section("README.md", "Replace the expiry", "Replace the expiry");
+        String section = Release.section("README.md", "Replace the expiry");
         Matcher call = Pattern.compile("`(client\\.lock\\(name\\).*?)`").matcher(section);
         assertTrue(call.find());
         String renewal = "String name = \"nightly\"; " + call.group(1) + "; while";

@@ -25,15 +25,18 @@ import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 
-/** Runs the job of shedlock.md with {@code @Transactional}, under ShedLock's own annotation and provider. */
+/** Runs the job of libraries.md with {@code @Transactional}, under ShedLock's own annotation and provider. */
 class ShedLockPageTest {
     private static final String AROUND = String.join(
             "\n",
             "```java",
             "import dev.fencelock.*;",
             "import dev.fencelock.spring.Locked;",
+            "import java.time.Duration;",
             "import net.javacrumbs.shedlock.spring.annotation.SchedulerLock;",
+            "import org.springframework.beans.factory.annotation.Autowired;",
             "import org.springframework.scheduling.annotation.Scheduled;",
+            "import org.springframework.transaction.annotation.Transactional;",
             "public class Nightly {",
             "    @Autowired Fencelock client;",
             "    @Autowired Runnable sale;",
@@ -79,7 +82,7 @@ class ShedLockPageTest {
         database.run("CREATE TABLE shedlock (name text PRIMARY KEY, lock_until timestamp, locked_at timestamp,"
                 + " locked_by text)");
         // The minimum times would hide an early release, but a long job outlasts them.
-        job = replace(DocsTest.block(Release.page("shedlock.md")), "\"30s\"", "\"1ms\"");
+        job = replace(DocsTest.block(Release.section("libraries.md", "ShedLock")), "\"30s\"", "\"1ms\"");
     }
 
     @AfterEach

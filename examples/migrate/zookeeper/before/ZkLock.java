@@ -1,4 +1,17 @@
-// The lock that zookeeper.md replaces. Release.java adds the imports, and compiles it with that page.
+import java.util.Collections;
+import java.util.List;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.locks.Condition;
+import java.util.concurrent.locks.Lock;
+import org.I0Itec.zkclient.IZkDataListener;
+import org.I0Itec.zkclient.ZkClient;
+import org.springframework.stereotype.Component;
+
+/**
+ * A hand-written lock. Each thread creates a sequential node with a bare number, and watches only the node
+ * before its own.
+ */
 @Component
 public class ZkLock implements Lock, AutoCloseable {
     private static final String PATH = "/locks/order-code";

@@ -1,4 +1,17 @@
-// The lock that set-nx.md replaces. Release.java adds the imports, and compiles it with that page.
+import java.time.Duration;
+import java.util.Collections;
+import java.util.UUID;
+import java.util.concurrent.Executors;
+import java.util.concurrent.Future;
+import java.util.concurrent.ScheduledExecutorService;
+import java.util.concurrent.TimeUnit;
+import java.util.function.Supplier;
+import org.springframework.beans.factory.annotation.Autowired;
+import org.springframework.data.redis.core.StringRedisTemplate;
+import org.springframework.data.redis.core.script.RedisScript;
+import org.springframework.stereotype.Component;
+
+/** A hand-written lock, which sets its key for 30 s and renews it on a thread. */
 @Component
 public class RedisLock implements AutoCloseable {
     private static final Duration EXPIRY = Duration.ofSeconds(30);
