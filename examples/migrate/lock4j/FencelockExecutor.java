@@ -19,8 +19,11 @@ import org.springframework.stereotype.Component;
 @Component
 @Order(0) // lock4j uses the first executor
 public class FencelockExecutor implements LockExecutor<RustLock> {
-    @Autowired Fencelock client;
-    @Autowired Lock4jProperties properties;
+    @Autowired
+    Fencelock client;
+
+    @Autowired
+    Lock4jProperties properties;
 
     public boolean renewal() {
         return true; // return false before lock4j 2.2.5

@@ -13,8 +13,11 @@ import org.springframework.stereotype.Service;
  */
 @Service
 public class OrderCodes {
-    @Autowired Lock orderLock;
-    @Autowired JdbcTemplate database;
+    @Autowired
+    Lock orderLock;
+
+    @Autowired
+    JdbcTemplate database;
 
     public String next() {
         orderLock.lock();

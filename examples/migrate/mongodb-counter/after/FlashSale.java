@@ -12,7 +12,8 @@ import org.springframework.stereotype.Service;
  */
 @Service
 public class FlashSale {
-    @Autowired MongoTemplate mongo;
+    @Autowired
+    MongoTemplate mongo;
 
     @Locked(value = "product/#{#id}", skipIfLocked = true, maxHold = "1m")
     public boolean buy(long id) {

@@ -11,8 +11,11 @@ import org.springframework.stereotype.Service;
  */
 @Service
 public class FlashSale {
-    @Autowired MongoLock lock;
-    @Autowired MongoTemplate mongo;
+    @Autowired
+    MongoLock lock;
+
+    @Autowired
+    MongoTemplate mongo;
 
     public boolean buy(long id) {
         if (!lock.tryLock("product/" + id)) {

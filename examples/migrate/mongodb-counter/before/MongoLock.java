@@ -10,7 +10,8 @@ import org.springframework.stereotype.Component;
 /** A lock that counts with findAndModify. The collection {@code locks} has a unique index on {@code key}. */
 @Component
 public class MongoLock {
-    @Autowired MongoTemplate mongo;
+    @Autowired
+    MongoTemplate mongo;
 
     public boolean tryLock(String key) {
         long now = System.currentTimeMillis();

@@ -7,8 +7,11 @@ import org.springframework.stereotype.Service;
  */
 @Service
 public class BothLocks {
-    @Autowired MongoLock old;
-    @Autowired FlashSale sale;
+    @Autowired
+    MongoLock old;
+
+    @Autowired
+    FlashSale sale;
 
     public boolean buy(long id) {
         if (!old.tryLock("product/" + id)) {

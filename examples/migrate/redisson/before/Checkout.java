@@ -7,8 +7,11 @@ import org.springframework.stereotype.Service;
 /** Takes only Redisson's lock. */
 @Service
 public class Checkout {
-    @Autowired RedissonClient redisson;
-    @Autowired Stock stock;
+    @Autowired
+    RedissonClient redisson;
+
+    @Autowired
+    Stock stock;
 
     public boolean buy(long id) throws InterruptedException {
         RLock lock = redisson.getLock("product/" + id);

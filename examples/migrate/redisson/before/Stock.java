@@ -6,7 +6,8 @@ import org.springframework.transaction.annotation.Transactional;
 /** Sells a unit in a transaction, and leaves the lock to its caller. */
 @Service
 public class Stock {
-    @Autowired JdbcTemplate database;
+    @Autowired
+    JdbcTemplate database;
 
     @Transactional
     public boolean sell(long id) {

@@ -8,8 +8,11 @@ import org.springframework.stereotype.Service;
 /** Takes Redisson's lock, and then fencelock's in {@code Stock.sell}, so a call waits for both in turn. */
 @Service
 public class Checkout {
-    @Autowired RedissonClient redisson;
-    @Autowired Stock stock;
+    @Autowired
+    RedissonClient redisson;
+
+    @Autowired
+    Stock stock;
 
     public boolean buy(long id) throws InterruptedException { // must not run inside a transaction
         RLock lock = redisson.getLock("product/" + id);

@@ -12,7 +12,8 @@ import org.springframework.transaction.annotation.Transactional;
  */
 @Service
 public class Stock {
-    @Autowired JdbcTemplate database;
+    @Autowired
+    JdbcTemplate database;
 
     // Lock the outermost transactional method, and call it from another bean, because a call on `this` takes no lock.
     // Use Redisson's name, with any tenant or stage that a NameMapper adds. Keep maxHold well above your longest work.

@@ -8,7 +8,8 @@ import org.springframework.stereotype.Service;
  */
 @Service
 public class Checkout {
-    @Autowired Stock stock;
+    @Autowired
+    Stock stock;
 
     public boolean buy(long id) {
         try {

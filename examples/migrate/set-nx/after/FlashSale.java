@@ -12,7 +12,8 @@ import org.springframework.transaction.annotation.Transactional;
  */
 @Service
 public class FlashSale {
-    @Autowired JdbcTemplate database;
+    @Autowired
+    JdbcTemplate database;
 
     // Lock the outermost transactional method, and call it from another bean, because a call on `this` takes no lock.
     // The prefix and this name make the old key. Keep maxHold well above your longest work.

@@ -11,18 +11,25 @@ import org.springframework.transaction.support.TransactionTemplate;
  */
 @Service
 public class FlashSale {
-    @Autowired RedisLock lock;
-    @Autowired TransactionTemplate transaction;
-    @Autowired JdbcTemplate database;
+    @Autowired
+    RedisLock lock;
+
+    @Autowired
+    TransactionTemplate transaction;
+
+    @Autowired
+    JdbcTemplate database;
 
     public boolean buy(long id) {
-        return lock.tryLocked("lock:product/" + id, () -> transaction.execute(status -> {
-            int stock = database.queryForObject("SELECT stock FROM product WHERE id = ?", Integer.class, id);
-            if (stock == 0) {
-                return false;
-            }
-            database.update("UPDATE product SET stock = ? WHERE id = ?", stock - 1, id);
-            return true;
-        }));
+        return lock.tryLocked(
+                "lock:product/" + id,
+                () -> transaction.execute(status -> {
+                    int stock = database.queryForObject("SELECT stock FROM product WHERE id = ?", Integer.class, id);
+                    if (stock == 0) {
+                        return false;
+                    }
+                    database.update("UPDATE product SET stock = ? WHERE id = ?", stock - 1, id);
+                    return true;
+                }));
     }
 }

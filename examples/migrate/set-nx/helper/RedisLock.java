@@ -15,7 +15,8 @@ import org.springframework.stereotype.Component;
  */
 @Component
 public class RedisLock {
-    @Autowired Fencelock client;
+    @Autowired
+    Fencelock client;
 
     // Pass the old key without the prefix: "product/1", not "lock:product/1".
     public Optional<RustLock> tryLock(String name) {

@@ -48,8 +48,8 @@ class CounterIndexTest {
 
     /** Creates the index with the arguments of the page's command. */
     static void createIndex(MongoDatabase database) throws IOException {
-        Matcher command =
-                Pattern.compile("`db\\.locks\\.createIndex\\((.*?), (.*?)\\)`").matcher(Release.section("libraries.md", "A MongoDB counter"));
+        Matcher command = Pattern.compile("`db\\.locks\\.createIndex\\((.*?), (.*?)\\)`")
+                .matcher(Release.section("libraries.md", "A MongoDB counter"));
         assertTrue(command.find(), "the page no longer creates an index");
         Document index = Document.parse(command.group(2))
                 .append("key", Document.parse(command.group(1)))
@@ -62,8 +62,7 @@ class CounterIndexTest {
         shop = new MongoShop("mongodb");
         createIndex(shop.database);
         // The old lock isn't renewed, so it could expire on a busy machine.
-        before = new Release(
-                folder, Release.replace(Release.example("mongodb-counter/before"), "10_000", "600_000"));
+        before = new Release(folder, Release.replace(Release.example("mongodb-counter/before"), "10_000", "600_000"));
         app = before.start(shop.app());
         mongo = app.bean(MongoTemplate.class);
     }

@@ -6,7 +6,6 @@ import static dev.fencelock.spring.Release.withShortMaxHold;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertNull;
-import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.mongodb.client.MongoClient;
 import com.mongodb.client.MongoClients;
@@ -291,8 +290,7 @@ class MigrationPagesTest {
 
         @Test
         void g1AHelperThatReturnsItsLockExcludesOldInstancesAndItsOwnThread() throws IOException {
-            App app =
-                    release(example("set-nx/helper") + newCode).start(app());
+            App app = release(example("set-nx/helper") + newCode).start(app());
             Supplier<Optional<RustLock>> attempt =
                     () -> ((Optional<?>) call(app, "redisLock", "tryLock", "product/1")).map(RustLock.class::cast);
             assertBelongsToNoThread(attempt);

@@ -69,9 +69,7 @@ class RedissonPageTest {
 
     private static String step(String name) throws IOException {
         String text = Release.example("redisson/" + name);
-        return name.equals("deployment-1")
-                ? replace(text, "redis://127.0.0.1/0", Database.serverUrl("redis"))
-                : text;
+        return name.equals("deployment-1") ? replace(text, "redis://127.0.0.1/0", Database.serverUrl("redis")) : text;
     }
 
     @AfterAll
