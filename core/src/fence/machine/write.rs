@@ -1,7 +1,7 @@
 //! Writes the fence: the statements at the start of a transaction, and the rules for retries.
 //!
 //! The fence takes this many statements, of which a `lock_all` repeats some for each batch of rows.
-//! A limit is `timeout` or `evict_stale`, and a bare driver for MySQL or MariaDB needs further ones.
+//! A limit is `timeout` or `evict_stale`, and a bare driver for MySQL or MariaDB needs more.
 //!
 //! | The transaction is begun by | PostgreSQL | MariaDB | MySQL | MongoDB |
 //! |---|--:|--:|--:|--:|
