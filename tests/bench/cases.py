@@ -81,7 +81,7 @@ DRIVERS = {
     "c": "C",
     "cli": "Python",
 }
-# These interfaces have the peers of another one.
+# These interfaces have the peers of another one, for the features in which they have none.
 PEERS_OF = {"locked": "java", "kotlin": "java"}
 COMMON = "lock try reader permit tick"
 CLIENT = f"{COMMON} all detach inspect list first"
@@ -107,6 +107,8 @@ LIBRARIES = [
     peer("node", "for-update", "fence"),
     Library("java", "fencelock", f"{CLIENT} reentrant fence"),
     Library("locked", "locked", f"{COMMON} reentrant all fence first"),
+    peer("locked", "redisson-spring", "first", "Redis"),
+    peer("locked", "curator-spring", "first", "ZooKeeper"),
     Library("kotlin", "kotlin", CLIENT),
     peer("java", "redisson", f"{PLAIN} reentrant reader permit all", "Redis"),
     peer("java", "redisson-grouped", "all", "Redis"),
@@ -134,7 +136,7 @@ def select(words: list[str]) -> Selection:
     if unknown := [word for word in words if word not in known]:
         sys.exit(f"unknown word {unknown[0]}; expected some of: {' '.join(known)}")
     interfaces, backends, features = ([it for it in kind if it in words] or kind for kind in kinds)
-    with_peers = [PEERS_OF.get(interface, interface) for interface in interfaces]
+    with_peers = {*interfaces, *(PEERS_OF.get(interface) for interface in interfaces)}
     return Selection(
         [it for it in LIBRARIES if it.interface in (with_peers if it.is_peer else interfaces)],
         [backend for backend in BACKENDS if backend.lower() in backends],

@@ -50,7 +50,8 @@ def others(own: Cell, cells: list[Cell]) -> list[Cell]:
 def best_peer(own: Cell, cells: list[Cell]) -> Cell | None:
     """Returns the fastest peer of the same language, or else of any language."""
     peers = [it for it in others(own, cells) if it.interface != BEFORE.interface]
-    near = [it for it in peers if it.interface == PEERS_OF.get(own.interface, own.interface)]
+    near = [it for it in peers if it.interface == own.interface]
+    near = near or [it for it in peers if it.interface == PEERS_OF.get(own.interface)]
     starts_process = own.interface == "cli" or FEATURES[own.case] == "first"
     return min(near if near or starts_process else peers, key=lambda it: it.time, default=None)
 

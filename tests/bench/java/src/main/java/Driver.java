@@ -55,6 +55,8 @@ public final class Driver {
             case "redisson" -> Peers.redisson(url, false);
             case "redisson-grouped" -> Peers.redisson(url, true);
             case "curator" -> Peers.curator(url);
+            case "redisson-spring" -> LockedLibrary.inSpring(() -> Peers.redisson(url, false), database);
+            case "curator-spring" -> LockedLibrary.inSpring(() -> Peers.curator(url), database);
             case "shedlock" -> ShedLockPeer.connect(url);
             case "for-update" -> Peers.forUpdate(database);
             default -> throw new IllegalArgumentException("unknown library " + library);

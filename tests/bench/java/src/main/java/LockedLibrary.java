@@ -2,6 +2,7 @@ import dev.fencelock.Fencelock;
 import dev.fencelock.spring.FencelockAutoConfiguration;
 import dev.fencelock.spring.Locked;
 import java.util.List;
+import java.util.function.Supplier;
 import org.springframework.context.annotation.AnnotationConfigApplicationContext;
 import org.springframework.jdbc.support.JdbcTransactionManager;
 import org.springframework.transaction.annotation.EnableTransactionManagement;
@@ -9,7 +10,7 @@ import org.springframework.transaction.annotation.Transactional;
 
 /** The features of {@code @Locked}. */
 final class LockedLibrary implements Driver.Library {
-    private final AnnotationConfigApplicationContext spring = new AnnotationConfigApplicationContext();
+    private final AnnotationConfigApplicationContext spring;
     private final Service service;
     private int ticks;
 
@@ -49,14 +50,29 @@ final class LockedLibrary implements Driver.Library {
     }
 
     LockedLibrary(String url, String database) {
+        spring = application(database);
         spring.registerBean(Fencelock.class, () -> Fencelock.connect(url));
-        spring.registerBean(JdbcTransactionManager.class, () -> new JdbcTransactionManager(Operations.pool(database)));
-        spring.register(Transactions.class, FencelockAutoConfiguration.class, Service.class);
+        spring.register(FencelockAutoConfiguration.class, Service.class);
         if (!url.startsWith("zookeeper")) {
             spring.register(Job.class);
         }
         spring.refresh();
         service = spring.getBean(Service.class);
+    }
+
+    /** Connects a peer as a bean of the same application, so that its first lock also pays for Spring's start. */
+    static Driver.Library inSpring(Supplier<Driver.Library> peer, String database) {
+        AnnotationConfigApplicationContext spring = application(database);
+        spring.registerBean(Driver.Library.class, peer);
+        spring.refresh();
+        return spring.getBean(Driver.Library.class);
+    }
+
+    private static AnnotationConfigApplicationContext application(String database) {
+        AnnotationConfigApplicationContext spring = new AnnotationConfigApplicationContext();
+        spring.registerBean(JdbcTransactionManager.class, () -> new JdbcTransactionManager(Operations.pool(database)));
+        spring.register(Transactions.class);
+        return spring;
     }
 
     @Override
