@@ -15,7 +15,6 @@ MongoDB needs a quiet machine for the larger sizes, or it renews too slowly and 
 """
 
 import os
-import subprocess
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -144,13 +143,12 @@ def compare(backend: str, job: Job) -> tuple[str, list[str]]:
 
 def count_all(backends: list[str], jobs: list[str]) -> list[str]:
     """Prints the table of counts, and returns its faults."""
-    rows = [
+    selected = [
         (backend, name)
         for backend in BACKENDS
         for name, job in COUNTED_JOBS.items()
-        if backend == "mongodb" or not job.has_purge
+        if backend in backends and name in jobs and (backend == "mongodb" or not job.has_purge)
     ]
-    selected = [(backend, name) for backend, name in rows if backend in backends and name in jobs]
     if not selected:
         return []
     lines = [
@@ -166,11 +164,8 @@ def count_all(backends: list[str], jobs: list[str]) -> list[str]:
         except AssertionError as error:
             line, faults = f"| {backend} | {name} | | | | | | **failed** |", [str(error)]
         print(line, flush=True)
-        lines.append(line)
         failed += [f"{name} on {backend}: {fault}" for fault in faults]
     print()
-    if selected == rows and not failed:
-        publish("holding", lines)
     return failed
 
 
@@ -217,14 +212,7 @@ def compare_tracking() -> list[str]:
     print(*lines, sep="\n", flush=True)
     if ratio > MAX_TRACKING_RATIO:
         return [f"tracking on redis: holding takes {ratio:.2f} times the processor time"]
-    publish("tracking", lines)
     return []
-
-
-def publish(section: str, lines: list[str]) -> None:
-    if SCALE == 1:
-        command = [sys.executable, str(HERE.parent / "scripts/publish.py"), section]
-        subprocess.run(command, input="\n".join(lines), text=True, check=True)
 
 
 def run(backends: list[str], jobs: list[str]) -> list[str]:

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Measures the speeds that the pages publish. Each table goes to target/bench, and into its page.
+# Measures the speeds that the pages publish. Each table goes to target/bench, and most go into results.md.
 #
 # usage: tests/bench/run.sh [--quick] [TABLE...]
 #        tests/bench/run.sh features [--quick] [INTERFACE...] [BACKEND...] [FEATURE...]
@@ -10,7 +10,7 @@
 # BUILT=yes                   uses the wheel that is installed, which must be optimised, and the last builds of build.sh
 # PROFILE=dev                 tries the features with unoptimised builds, and changes no page
 # BEFORE=FOLDER               compares the features with an earlier build, whose unpacked wheel is in this folder.
-#                             It also adds the table `mixed`, in which both builds contend. No page has that table
+#                             It also adds the table `mixed`, in which both builds contend
 # FENCELOCK_TEST_DISK=FOLDER  holds the servers' data, instead of /var/tmp
 set -euo pipefail
 cd "$(dirname "$0")/../.."
@@ -19,6 +19,7 @@ quick= rounds=3 features=
 if [[ ${1:-} == features ]]; then features=$1 && shift; fi
 if [[ ${1:-} == --quick ]]; then quick=$1 rounds=1 && shift; fi
 all="hot-redis hot-mongodb hot-zookeeper processes ${BEFORE:+mixed }sale lone crowd replicas sentinel restarts languages"
+only_printed="mixed lone crowd sentinel"
 tables=${*:-$all}
 fail() { echo "$1" >&2 && exit 1; }
 [[ $features ]] || for table in $tables; do [[ " $all " == *" $table "* ]] || fail "unknown table $table; expected one of $all"; done
@@ -69,7 +70,7 @@ for table in $tables; do
 	SECONDS=0
 	if ! measure "$table" | tee "$out/$table.md"; then
 		failed+=" $table"
-	elif [[ ! $quick && $table != mixed ]]; then
+	elif [[ ! $quick && " $only_printed " != *" $table "* ]]; then
 		tests/scripts/publish.py "$table" <"$out/$table.md"
 		if [[ $table == languages ]]; then tests/scripts/draw_speed.py; fi
 	fi

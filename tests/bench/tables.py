@@ -1,4 +1,4 @@
-"""Measures and prints one table of results.md. `run.sh` starts it.
+"""Measures and prints one table of `make bench`. `run.sh` starts it.
 
 usage: tables.py SECTION ROUNDS
 
@@ -263,6 +263,7 @@ def sale(rig: Rig, rounds: int) -> Rows:
 
 
 def lone(rig: Rig, rounds: int) -> Rows:
+    """Counts how many of another process's 5,000 tasks get the lock while a lone caller waits."""
     seconds = rounds * 2 / 3
     yield [
         "Lock",
@@ -357,6 +358,12 @@ def curator(rig: Rig, rounds: int) -> Rows:
 
 
 def crowd(rig: Rig, rounds: int) -> Rows:
+    """Shows the throughput and the longest successful wait of each crowd, from a single run.
+
+    The bystander locks another name during the worst crowd. "Free after" is the time to get the
+    lock once that crowd has left, capped at 5 s. Timeouts don't count as errors.
+    """
+
     def run(*arguments: object) -> Any:
         with Rig() as own:
             return own.start(sys.executable, HERE / "crowd.py", *arguments).receive()
@@ -393,6 +400,7 @@ def replicas(rig: Rig, rounds: int) -> Rows:
 
 
 def sentinel(rig: Rig, rounds: int) -> Rows:
+    """Shows the median time of an acquire and its release, with Redisson as 1."""
     rig.add_replica()
     url = rig.add_sentinels()
     [peer] = rig.workers(1, "Callers.java", url)

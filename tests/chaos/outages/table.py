@@ -193,6 +193,15 @@ ROWS = [
     ),
     Row("Sentinel", "a node is drained", "replicated", drain_node),
 ]
+# The page leaves out these rows, unless fencelock does worse in them.
+ONLY_PRINTED = {
+    "a stall of 7 s",
+    "each secondary lags by 3 s",
+    "each reply takes 2.5 s",
+    "an election, the leader is killed",
+    "closed idle connections",
+    "a rolling restart of the workers",
+}
 
 
 def is_worse(row: Row, cost: Cost, peer: Cost, outage: float) -> bool:
@@ -254,7 +263,12 @@ def main(text: str = "") -> None:
     with ThreadPoolExecutor(PARALLEL_ROWS) as pool:
         results = list(pool.map(measure, rows))
     if not text:
-        table = "\n".join([HEADER, *(lines for lines, _ in results)])
+        published = [
+            lines
+            for row, (lines, failed) in zip(rows, results, strict=True)
+            if failed or row.title not in ONLY_PRINTED
+        ]
+        table = "\n".join([HEADER, *published])
         publish = [str(ROOT / "tests/scripts/publish.py"), "outages"]
         subprocess.run(publish, input=table, text=True, check=True)
     if worse := [str(row) for row, (_, failed) in zip(rows, results, strict=True) if failed]:

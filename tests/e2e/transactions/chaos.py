@@ -4,7 +4,8 @@ usage: testkit run redis,postgresql,mariadb python tests/e2e/transactions/chaos.
 
 TABLE is "sales" or "hot-sales". Without it, both run.
 Fails unless every round sells out, and each safe way sells every unit exactly once. A run that
-passes rewrites PostgreSQL's tables in results.md. The buyers' errors are in target/chaos/TABLE.log.
+passes rewrites PostgreSQL's "sales" in results.md. The buyers' errors are in
+target/chaos/TABLE.log.
 """
 
 import os
@@ -158,7 +159,8 @@ def main(name: str, minutes: str = "") -> None:
         sys.exit(f"these ways failed the audit: {'; '.join(broken)}")
     if not any(one.is_oversold for row in rows if row.is_control for one in total[row]):
         sys.exit("even the plain lock never oversold, so the faults prove nothing; run for longer")
-    publish(name, reports[0])
+    if name == "sales":
+        publish(name, reports[0])
 
 
 if __name__ == "__main__":

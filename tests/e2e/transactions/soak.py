@@ -2,8 +2,7 @@
 
 usage: testkit run redis,postgresql python tests/e2e/transactions/soak.py [MINUTES]
 
-Fails if a unit is sold twice, or if the memory or the descriptors of a buyer keep growing. A run
-that passes rewrites the published table.
+Fails if a unit is sold twice, or if the memory or the descriptors of a buyer keep growing.
 """
 
 import os
@@ -15,7 +14,7 @@ from pathlib import Path
 from statistics import median
 
 from crowd import UNITS, Crowd, Round
-from shop import LANGUAGES, ROOT, new_shop, publish, table
+from shop import LANGUAGES, ROOT, new_shop, table
 
 MAX_MEMORY_GROWTH = 1.1
 MAX_NEW_DESCRIPTORS = 2
@@ -85,7 +84,6 @@ def main(minutes: float) -> None:
     print(report)
     if leaks:
         sys.exit(f"memory or descriptors grow in {', '.join(leaks)}")
-    publish("soak", report)
 
 
 if __name__ == "__main__":
