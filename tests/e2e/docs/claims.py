@@ -45,7 +45,7 @@ CLAIMS = [
             ("migrate/README.md", "Replace the expiry", "test_expiry.py"),
             ("migrate/README.md", "From `SET NX`", "test_sales.py"),
             ("operate.md", "Several Python workers", "test_metrics.py"),
-            ("backends/redis.md", "Sentinel", "test_manual.py"),
+            ("backends/redis.md", "Sentinel", "test_sentinel_page.py"),
         ]
     ),
     Claim(
