@@ -60,8 +60,7 @@ impl BackendKind {
                 poll_schedule: PollSchedule::SLOW,
                 // MongoDB repeats an update each time that another one changes the document first.
                 burst: 4,
-                // An open change stream makes each write of the server's other users more expensive.
-                watch_delay: Some(Duration::from_secs(2)),
+                watch_delay: Some(WATCH_DELAY),
                 ..replicated
             },
             BackendKind::ZooKeeper => Capabilities { uses_sessions: true, ..replicated },

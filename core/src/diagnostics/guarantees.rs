@@ -71,7 +71,7 @@ impl Guarantee {
 
     /// Returns the guarantee of a server that reports dropped leases.
     pub(crate) fn prompt_notice() -> Self {
-        let text = "If the server drops a lease that is at least 0.25 s old (2 s on MongoDB), as at a forced release, its holder finds out at once.";
+        let text = "If the server drops a lease that is at least 0.25 s old, as at a forced release, its holder finds out at once.";
         Guarantee::new("notice", Safety::Safe, text)
     }
 

@@ -7,7 +7,7 @@ use super::pipeline::waiter_references;
 /// Returns the last stage of a release. During a cooldown, it adds the first waiter to `w`.
 ///
 /// The caller's owner id comes last. It makes each value differ from the previous one, because the
-/// change stream only shows fields that have changed.
+/// waiters of earlier builds read `w` from a change stream, which only shows changed fields.
 pub(super) fn wake_stage() -> Document {
     let is_cooldown = doc! { "$eq": [{ "$substrBytes": ["$$this.k", 0, 1] }, "r"] };
     // `_live` has the waiters that haven't expired, including those that this update has admitted.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mongodb::bson::{Document, rawdoc};
 
-use super::{MongoDbInner, change_stream};
+use super::MongoDbInner;
 use crate::diagnostics::describe::HumanDuration;
 use crate::diagnostics::guarantees::{Guarantee, SYNCHRONIZE_CLOCKS, Safety};
 use crate::error::Result;
@@ -25,26 +25,10 @@ impl MongoDbInner {
             Safety::Safe,
             "A restart keeps all locks, because each write waits for the journal.",
         );
-        let (outage, notice) = (check_outage_tolerance(&hello), self.notice_guarantee().await);
+        let text = "If the server drops a lease, as at a forced release, its holder finds out within about a second.";
+        let notice = Guarantee::new("notice", Safety::Safe, text);
+        let outage = check_outage_tolerance(&hello);
         Ok([Some(restart), Some(outage), clock, Some(notice)].into_iter().flatten().collect())
-    }
-
-    async fn notice_guarantee(&self) -> Guarantee {
-        match change_stream::probe(&self.monitor).await {
-            Ok(()) => Guarantee::prompt_notice(),
-            Err(error) if error.is_standalone_server() => {
-                Guarantee::late_notice("a standalone server has no change streams")
-                    .with_remedy("use a replica set")
-            }
-            Err(error) if error.is_change_stream_rejected() => {
-                Guarantee::late_notice("the server rejects the change stream")
-                    .with_remedy("give the user the action changeStream on the collection")
-            }
-            Err(_) => {
-                let text = "The server didn't open a change stream in time.";
-                Guarantee::new("notice", Safety::Unknown, text)
-            }
-        }
     }
 }
 
@@ -54,12 +38,10 @@ fn check_outage_tolerance(hello: &Document) -> Guarantee {
     let new = |text: String| Guarantee::new("outage", Safety::Safe, text);
     let three = "use a replica set with three data-bearing members and no arbiter";
     match (data, arbiters) {
-        (0, _) => new(
-            "This is a standalone server, so no lock can be acquired while it is down. Waiters \
-             have to poll, because it has no change streams."
-                .into(),
-        )
-        .with_remedy(three),
+        (0, _) => {
+            new("This is a standalone server, so no lock can be acquired while it is down.".into())
+                .with_remedy(three)
+        }
         (1, _) => new(
             "The replica set has one data-bearing member, so no lock can be acquired while it is \
              down."

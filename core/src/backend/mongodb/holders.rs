@@ -1,84 +1,76 @@
-//! Gives holders a hint when the server drops a long lease.
-//!
-//! The change stream reports forced releases and deleted documents. It misses earlier ones, so the
-//! client also reads each lease once, as soon as the stream covers the name of that lease.
+//! Reads the client's long leases once a second, and gives a holder a hint if its lease is gone.
 
-use mongodb::bson::{RawArrayBuf, RawDocumentBuf, rawdoc};
+use std::collections::{BTreeSet, HashSet};
+use std::ops::Bound::{Excluded, Unbounded};
+use std::sync::Arc;
+use std::time::Duration;
+
+use mongodb::bson::rawdoc;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
 
 use super::MongoDbInner;
-use super::renew::MAX_BATCH_SIZE;
+use super::monitor::owners_in;
+use crate::backend::Watch;
 use crate::name::Name;
-use crate::protocol::messages::RenewReply;
-use crate::runtime::clock::with_timeout;
+use crate::protocol::messages::LockRequest;
+use crate::protocol::owner::OwnerId;
 
-/// The most watched leases whose names are part of the stream's filter. Each new name costs a new
-/// cursor, so a client with more leases receives all deletions.
-pub(super) const MAX_FILTERED_LEASES: usize = 16;
+const READ_INTERVAL: Duration = Duration::from_secs(1);
+/// The most leases of one read. Further ones follow in the next seconds, which limits the server's work.
+pub(super) const MAX_LEASES_PER_READ: usize = 2000;
 
-/// The deleted documents that a cursor reports.
-#[derive(Clone)]
-pub(super) enum Deletions {
-    Of(Vec<Name>),
-    All,
-}
+type Lease = (Name, OwnerId);
 
-impl Default for Deletions {
-    fn default() -> Self {
-        Deletions::Of(Vec::new())
+/// The watched leases of a client.
+#[derive(Default)]
+pub(super) struct Holders(Arc<watch::Sender<BTreeSet<Lease>>>);
+
+/// Ends the watch of a lease when it is dropped.
+struct Listed(Holders, Lease);
+
+impl Drop for Listed {
+    fn drop(&mut self) {
+        self.0.0.send_modify(|leases| _ = leases.remove(&self.1));
     }
 }
 
-impl Deletions {
-    pub(super) fn includes(&self, name: &Name) -> bool {
-        match self {
-            Deletions::Of(names) => names.contains(name),
-            Deletions::All => true,
-        }
+impl Holders {
+    pub(super) fn add(&self, holder: &LockRequest) -> Watch {
+        let lease = (holder.name.clone(), holder.owner);
+        self.0.send_modify(|leases| _ = leases.insert(lease.clone()));
+        Box::new(Listed(Holders(self.0.clone()), lease))
     }
 
-    /// Returns true if a cursor with this filter can stay. A released name costs no new cursor.
-    pub(super) fn can_serve_as(&self, wanted: &Deletions) -> bool {
-        match (self, wanted) {
-            (Deletions::Of(_), Deletions::Of(names)) => names.iter().all(|it| self.includes(it)),
-            (Deletions::All, Deletions::All) => true,
-            _ => false,
-        }
-    }
-
-    /// Returns the filter for these events, or `None` if there are none.
-    pub(super) fn filter(&self) -> Option<RawDocumentBuf> {
-        match self {
-            Deletions::Of(names) if names.is_empty() => None,
-            Deletions::Of(names) => {
-                let names = RawArrayBuf::from_iter(names.iter().map(Name::as_str));
-                Some(rawdoc! { "operationType": "delete", "documentKey._id": { "$in": names } })
-            }
-            Deletions::All => Some(rawdoc! { "operationType": "delete" }),
-        }
+    /// Returns the leases of the next read, which continues after the `last` one.
+    pub(super) fn next_read(&self, last: Option<Lease>) -> Vec<Lease> {
+        let leases = self.0.borrow();
+        let later = leases.range((last.map_or(Unbounded, Excluded), Unbounded));
+        later.chain(leases.iter()).take(leases.len().min(MAX_LEASES_PER_READ)).cloned().collect()
     }
 }
 
 impl MongoDbInner {
-    /// Reads the watched leases when they are due. Runs until the future is dropped.
+    /// Reads the watched leases. Runs until the future is dropped.
     pub(super) async fn read_watched_leases(&self) {
-        let (monitor, timeout) = (&self.monitor, self.request_timeout);
-        loop {
-            let mut names = monitor.holders.next_reads().await;
-            // The other names are due again once a cursor covers them.
-            let (deletions, opened_at) = monitor.coverage().clone();
-            names.retain(|name| deletions.includes(name));
-            let leases =
-                Vec::from_iter(names.iter().flat_map(|name| monitor.holders.take_unread(name).0));
-            for batch in leases.chunks(MAX_BATCH_SIZE) {
-                // The permit keeps this read from taking the connection of a renewal.
-                let _permit = self.ordinary_requests.acquire().await;
-                // After a failure, the next renewal finds a loss.
-                let read = with_timeout(timeout, self.read_leases(batch, opened_at, timeout)).await;
-                for (lease, reply) in batch.iter().zip(read.into_iter().flatten().flatten()) {
-                    if reply == RenewReply::Lost {
-                        monitor.events.on_loss_suspected(lease.waiter.owner);
-                    }
-                }
+        let (mut changes, mut last) = (self.holders.0.subscribe(), None);
+        while changes.wait_for(|leases| !leases.is_empty()).await.is_ok() {
+            sleep(READ_INTERVAL).await;
+            // The permit keeps this read from taking the connection of a renewal.
+            let _permit = self.ordinary_requests.acquire().await;
+            let leases = self.holders.next_read(last);
+            last = leases.last().cloned();
+            if leases.is_empty() {
+                continue;
+            }
+            let names = leases.iter().map(|(name, _)| name.as_str()).collect();
+            let fields = rawdoc! { "_id": 0, "own": self.monitor.own_keys("$h") };
+            let read = self.monitor.read(names, fields);
+            // After a failure, the next read or renewal finds a loss.
+            let Ok(Ok(rows)) = timeout(self.monitor.request_timeout, read).await else { continue };
+            let stored: HashSet<_> = rows.iter().flat_map(owners_in).collect();
+            for (_, owner) in leases.iter().filter(|(_, owner)| !stored.contains(owner)) {
+                self.monitor.events.on_loss_suspected(*owner);
             }
         }
     }

@@ -15,7 +15,7 @@ use super::node::session::Session;
 use super::node::tracking::tracking_command;
 use super::router::Router;
 use super::script::replies::is_not_primary;
-use crate::backend::fallback::RETRY_INTERVAL;
+use crate::backend::redis::fallback::RETRY_INTERVAL;
 use crate::backend::select::warn_if_eviction_enabled;
 use crate::runtime::clock::{Instant, sleep, with_timeout};
 use crate::runtime::task::spawn;

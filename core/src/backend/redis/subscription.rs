@@ -14,7 +14,7 @@ use super::node::context::Context;
 use super::node::session::Endpoint;
 use super::router::Router;
 use super::script::replies::Message;
-use crate::backend::fallback::{Fallback, RETRY_INTERVAL};
+use crate::backend::redis::fallback::{Fallback, RETRY_INTERVAL};
 use crate::diagnostics::ADVICE;
 use crate::diagnostics::stats::Protection;
 use crate::mutex::Mutex;

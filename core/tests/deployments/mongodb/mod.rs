@@ -3,6 +3,9 @@
 use std::time::{Duration, Instant};
 
 use fencelock::{Client, Lease, Lock, LockOptions};
+use fencelock_testkit::mongodb::MongoServer;
+use mongodb::bson::{Bson, doc};
+use tokio::task::block_in_place;
 
 use crate::common::{expect_soon, fair_lock, lock, ms, wait_until};
 
@@ -10,7 +13,7 @@ mod doctor;
 mod failover;
 mod first_use;
 mod permissions;
-mod stream;
+mod reads;
 mod tls;
 
 /// Spawns an acquire, and waits until it is queued. It tolerates errors during an election.
@@ -22,4 +25,12 @@ async fn spawn_waiter(client: &Client, lock: &Lock) -> tokio::task::JoinHandle<L
     })
     .await;
     task
+}
+
+/// Returns a counter of the server's status, such as `opcounters.update`.
+fn counter(server: &MongoServer, path: &str) -> i64 {
+    let status = Bson::from(block_in_place(|| server.admin(doc! { "serverStatus": 1 })));
+    let value =
+        path.split('.').fold(&status, |it, key| it.as_document().unwrap().get(key).unwrap());
+    value.as_i64().unwrap()
 }

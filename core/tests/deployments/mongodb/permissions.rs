@@ -1,7 +1,6 @@
 //! The permissions of users.
 //!
 //! - The minimum role has `find`, `insert` and `update` on the collection.
-//! - With `changeStream`, waiters are notified of a handover. Without it, they poll.
 //! - With `createIndex`, the server deletes documents that weren't used for a day.
 
 use fencelock::Safety;
@@ -11,7 +10,7 @@ use mongodb::bson::{Document, doc};
 
 use super::*;
 
-const ACTIONS: [&str; 5] = ["find", "insert", "update", "changeStream", "createIndex"];
+const ACTIONS: [&str; 4] = ["find", "insert", "update", "createIndex"];
 
 /// Returns the commands that the documentation shows, so that the tests cover them.
 fn documented_commands() -> [Document; 2] {
@@ -46,7 +45,7 @@ async fn use_all_operations(url: &str) -> Duration {
     let lease = lock.acquire().await.unwrap();
     lease.renew().await.unwrap();
     let waiting = spawn_waiter(&client, &lock).await;
-    // By now, the stream is open or was rejected.
+    // By now, the waiter has read its place.
     tokio::time::sleep(ms(500)).await;
     let start = Instant::now();
     lease.release().await.unwrap();

@@ -234,7 +234,7 @@ async fn g5_a_batch_of_releases_hands_over_and_can_be_repeated() {
     expect_queued(fixture.enqueue(&local).await);
     expect_queued(other.acquire(&remote, AcquireMode::Enqueue).await.unwrap());
     assert!(fixture.mongo.release_batch(leases.clone()).await.unwrap());
-    assert!(!fixture.mongo.inner.monitor.waiters().contains(&local), "it was woken");
+    assert!(!super::wakeups::is_asleep(&fixture.mongo, &local), "it was woken");
     let announced = format!(" {}:{}", other.inner.client, remote.owner);
     assert_eq!(fixture.document().await.get_str("w").unwrap(), announced);
     for name in ["j", "k"] {

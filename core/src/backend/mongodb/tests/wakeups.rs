@@ -1,75 +1,33 @@
-//! Tests for wake-ups: by events, and by reads where there are no events.
+//! Tests for wake-ups: by reads, and by the client's own releases.
 
+use fencelock_testkit::mongodb::MongoServer;
 use fencelock_testkit::proxy::Proxy;
 use tokio::time::timeout;
 
 use super::*;
-use crate::backend::mongodb::waiters::Position;
+use crate::backend::mongodb::waiters::{Poll, Position, WaiterTable};
 use crate::leases::events::Inbox;
-use crate::protocol::messages::NO_LIMIT;
-use crate::protocol::owner::ClientId;
+use crate::protocol::messages::{NO_LIMIT, Queued};
 use crate::protocol::waiter::Notification;
+use crate::runtime::clock;
 
 /// A time that never passes during a test.
 const LONG_TTL: Duration = ms(600_000);
 
-/// Returns the next notice that is more than a wake-up.
-async fn next_notice(inbox: &Inbox) -> Notification {
-    let notice = async {
-        loop {
-            match inbox.next().await {
-                Notification::Woken => {}
-                notice => return notice,
-            }
-        }
-    };
-    expect_soon("a notice", notice).await
+/// Waits until the waiter is woken for more than an early claim.
+async fn woken(mongo: &MongoDb, waiter: &LockRequest, inbox: &Inbox) {
+    let notice =
+        async { while inbox.next().await != Notification::Changed || is_asleep(mongo, waiter) {} };
+    expect_soon("a wake-up", notice).await;
+}
+
+pub(super) fn is_asleep(mongo: &MongoDb, waiter: &LockRequest) -> bool {
+    mongo.inner.monitor.waiters().begin_poll(waiter, Default::default()) != Poll::Claim
 }
 
 async fn assert_no_notice(inbox: &Inbox, within: Duration) {
-    let notice = timeout(within, next_notice(inbox)).await;
+    let notice = timeout(within, inbox.next()).await;
     assert!(notice.is_err(), "{notice:?}");
-}
-
-/// Returns the cursor ids of the change streams of the fixture's client.
-async fn streams(fixture: &Fixture) -> Vec<i64> {
-    streams_of(fixture, fixture.mongo.inner.client).await
-}
-
-async fn streams_of(fixture: &Fixture, client: ClientId) -> Vec<i64> {
-    let client = client.to_string();
-    let admin = fixture.mongo.inner.store.database().client().database("admin");
-    let command = doc! {
-        "aggregate": 1,
-        "pipeline": [
-            { "$currentOp": { "idleCursors": true, "localOps": true } },
-            { "$match": { "cursor.cursorId": { "$exists": true } } },
-        ],
-        "cursor": {},
-    };
-    let reply = admin.run_command(command).await.unwrap();
-    let rows = reply.get_document("cursor").unwrap().get_array("firstBatch").unwrap().clone();
-    let of_client = |row: &&Bson| {
-        let text = row.to_string();
-        text.contains("$changeStream") && text.contains(&client)
-    };
-    let id = |row: &Bson| row.as_document()?.get_document("cursor").ok()?.get_i64("cursorId").ok();
-    rows.iter().filter(of_client).filter_map(id).collect()
-}
-
-/// Waits for the client's only change stream. Between two requests for events, the server may not
-/// show it for a moment.
-async fn wait_for_stream(fixture: &Fixture) -> i64 {
-    let found = async {
-        loop {
-            match streams(fixture).await[..] {
-                [stream] => return stream,
-                [] => tokio::time::sleep(ms(2)).await,
-                _ => panic!("more than one for a client"),
-            }
-        }
-    };
-    expect_soon("a change stream", found).await
 }
 
 #[tokio::test]
@@ -77,40 +35,48 @@ async fn wait_for_stream(fixture: &Fixture) -> i64 {
 async fn g5_a_release_wakes_only_the_next_holder_slow() {
     let fixture = Fixture::new().await;
     let (holder, token) = fixture.hold(TTL).await;
-    fixture.try_acquire(&waiter("n", TTL)).await;
-    assert!(streams(&fixture).await.is_empty(), "not before it is needed");
     let [first, second] = [waiter("n", TTL), waiter("n", TTL)];
     let [first_inbox, second_inbox] =
         [&first, &second].map(|waiter| fixture.registry.add_waiter(waiter.owner));
     expect_queued(fixture.enqueue(&first).await);
     fixture.enqueue(&second).await;
-    wait_for_stream(&fixture).await;
     fixture.release(&holder, token).await;
-    assert_eq!(next_notice(&first_inbox).await, Notification::Changed);
-    assert_no_notice(&second_inbox, ms(100)).await;
-    wait_for_stream(&fixture).await;
+    woken(&fixture.mongo, &first, &first_inbox).await;
+    assert!(timeout(ms(100), woken(&fixture.mongo, &second, &second_inbox)).await.is_err());
 }
 
 #[tokio::test]
 #[ignore = "needs a server: make test-core"]
-async fn g5_events_reach_waiters_of_other_clients() {
+async fn g5_an_early_claim_writes_nothing_until_the_lock_is_reserved() {
     let fixture = Fixture::new().await;
     let (other, registry) = connect(&fixture.url, &fixture.collection).await;
-    let (holder, token) = fixture.hold(TTL).await;
-    let waiting = waiter("n", TTL);
+    let (holder, token) = fixture.hold(LONG_TTL).await;
+    let waiting = waiter("n", LONG_TTL);
     let inbox = registry.add_waiter(waiting.owner);
     expect_queued(other.acquire(&waiting, AcquireMode::Enqueue).await.unwrap());
-    // The second waiter keeps the stream open, and no read can wake the first.
-    expect_queued(other.acquire(&waiter("n", TTL), AcquireMode::Enqueue).await.unwrap());
-    other.inner.monitor.waiters().remove(&waiting.name, waiting.owner);
-    wait_until("a stream", || async { other.inner.monitor.waiters().has_stream }).await;
+    // On the table's clock, the wait has just begun, however slow the machine is.
+    let claim_early = async || {
+        let mut table = WaiterTable::default();
+        let (now, position) =
+            (clock::Instant::now(), Position { ahead: 0, expires_in_ms: 600_000 });
+        table.insert(&waiting, true, position, now);
+        assert_eq!(table.take_due(now.plus(ms(5))).claims, [waiting.owner]);
+        *other.inner.monitor.waiters() = table;
+        other.inner.acquire(&waiting, AcquireMode::Poll).await.unwrap()
+    };
+    let before = fixture.document().await;
+    let queued = expect_queued(claim_early().await);
+    assert!(queued.first && queued.remaining.is_some_and(|left| left <= ms(10_000)), "{queued:?}");
+    assert_eq!(fixture.document().await, before);
     fixture.release(&holder, token).await;
-    assert_eq!(next_notice(&inbox).await, Notification::Changed);
+    woken(&other, &waiting, &inbox).await;
+    assert!(expect_granted(claim_early().await) > token);
+    assert_eq!(other.inner.monitor.waiters().next_due_at(), None);
 }
 
 #[tokio::test]
 #[ignore = "needs a server: make test-core"]
-async fn g5_a_release_wakes_a_waiter_of_its_own_client_without_events_or_reads() {
+async fn g5_a_release_wakes_a_waiter_of_its_own_client_without_a_read() {
     let fixture = Fixture::standalone().await;
     let (holder, token) = fixture.hold(TTL).await;
     let waiting = waiter("n", TTL);
@@ -118,97 +84,50 @@ async fn g5_a_release_wakes_a_waiter_of_its_own_client_without_events_or_reads()
     expect_queued(fixture.enqueue(&waiting).await);
     fixture.mongo.inner.monitor.waiters().remove(&waiting.name, waiting.owner);
     fixture.release(&holder, token).await;
-    assert_eq!(next_notice(&inbox).await, Notification::Changed);
-}
-
-/// The server would keep the stream for minutes, with megabytes of memory.
-#[tokio::test]
-#[ignore = "slow: make test-core"]
-async fn g7_a_closed_or_dropped_client_leaves_no_stream_on_the_server_slow() {
-    let fixture = Fixture::new().await;
-    fixture.hold(LONG_TTL).await;
-    let hello =
-        fixture.mongo.inner.store.database().run_command(doc! { "hello": 1 }).await.unwrap();
-    let (_, port) = hello.get_str("me").unwrap().split_once(':').unwrap();
-    let proxy = Proxy::to(port.parse().unwrap());
-    let url = format!("mongodb://{}/?directConnection=true", proxy.host());
-    // With a delay, the client closes before it has the id of the new cursor.
-    for (closes, delay) in [(true, 0), (false, 0), (true, 200), (false, 200)] {
-        proxy.delay(ms(delay));
-        let (other, _) = connect(&url, &fixture.collection).await;
-        let client = other.inner.client;
-        expect_queued(other.acquire(&waiter("n", TTL), AcquireMode::Enqueue).await.unwrap());
-        wait_until("a change stream", || async { !streams_of(&fixture, client).await.is_empty() })
-            .await;
-        if closes {
-            other.close().await.unwrap();
-        }
-        drop(other);
-        wait_until("its end", || async { streams_of(&fixture, client).await.is_empty() }).await;
-    }
-}
-
-#[tokio::test]
-#[ignore = "slow: make test-core"]
-async fn g4_a_grant_while_no_stream_was_open_is_found_when_it_opens_again_slow() {
-    let fixture = Fixture::new().await;
-    let (holder, token) = fixture.hold(TTL).await;
-    let waiting = waiter("n", TTL);
-    let inbox = fixture.registry.add_waiter(waiting.owner);
-    fixture.enqueue(&waiting).await;
-    let cursor = wait_for_stream(&fixture).await;
-    let kill = doc! {
-        "killCursors": fixture.mongo.inner.store.collection.as_str(), "cursors": [cursor],
-    };
-    fixture.mongo.inner.store.database().run_command(kill).await.unwrap();
-    fixture.release(&holder, token).await;
-    // Either an event or a read reports the grant.
-    assert_eq!(next_notice(&inbox).await, Notification::Changed);
-    expect_queued(fixture.enqueue(&waiter("n", TTL)).await);
-    wait_until("another stream", || async {
-        streams(&fixture).await.iter().any(|stream| *stream != cursor)
-    })
-    .await;
+    woken(&fixture.mongo, &waiting, &inbox).await;
 }
 
 #[tokio::test]
 #[ignore = "needs a server: make test-core"]
-async fn g4_a_grant_from_before_the_first_stream_is_found_when_it_opens() {
+async fn g4_a_grant_from_before_the_first_read_is_found() {
     let fixture = Fixture::new().await;
     let (holder, _) = fixture.hold(TTL).await;
     // Simulates a handover that happened before the waiter got its reply "queued".
     let inbox = fixture.registry.add_waiter(holder.owner);
-    fixture.mongo.inner.monitor.watch(&holder, Position { ahead: 1, expires_in_ms: 600_000 });
-    assert_eq!(next_notice(&inbox).await, Notification::Changed);
+    let queued = Queued { remaining: None, first: false, foreign: false };
+    fixture.mongo.inner.monitor.watch(
+        &holder,
+        queued,
+        Position { ahead: 1, expires_in_ms: 600_000 },
+    );
+    woken(&fixture.mongo, &holder, &inbox).await;
 }
 
 /// Simulates a connection that died silently.
 #[tokio::test]
 #[ignore = "slow: make test-core"]
-async fn g4_a_stream_that_falls_silent_is_replaced_slow() {
-    let fixture =
-        Fixture::at(&format!("{}&appName=silent", url("FENCELOCK_TEST_MONGODB_URL"))).await;
-    fixture.hold(LONG_TTL).await;
-    let silence = doc! {
-        "configureFailPoint": "failCommand",
-        "mode": { "times": 1 },
-        "data": {
-            "appName": "silent",
-            "failCommands": ["getMore"],
-            "blockConnection": true,
-            "blockTimeMS": 10_000,
-        },
-    };
-    let waiting = waiter("n", TTL);
-    let _inbox = fixture.registry.add_waiter(waiting.owner);
-    expect_queued(fixture.enqueue(&waiting).await);
-    let cursor = wait_for_stream(&fixture).await;
-    let admin = fixture.mongo.inner.store.database().client().database("admin");
-    admin.run_command(silence).await.unwrap();
-    wait_until("another stream", || async {
-        streams(&fixture).await.iter().any(|stream| *stream != cursor)
-    })
-    .await;
+async fn g4_a_read_that_falls_silent_does_not_end_the_watch_of_a_lease_slow() {
+    let server = MongoServer::start();
+    let fixture = Fixture::at(&server.url()).await;
+    let (target, _) = BackendUrl::parse(&server.url()).unwrap();
+    let mut settings = settings(&fixture.collection);
+    settings.request_timeout = ms(2_000);
+    let other = MongoDb::connect(&target, &settings, fixture.registry.clone()).await.unwrap();
+    let holder = waiter("n", LONG_TTL);
+    let reply = retry_request(|| other.acquire_one(&holder, AcquireMode::Try)).await;
+    let silence =
+        doc! { "failCommands": ["aggregate"], "blockConnection": true, "blockTimeMS": 600_000 };
+    server.fail_commands(1, silence);
+    let _watch = other.watch(Renewal::new(holder, expect_granted(reply.unwrap())));
+    let before = count_reads(&fixture).await;
+    wait_until("another read", || async { count_reads(&fixture).await > before + 1 }).await;
+}
+
+async fn count_reads(fixture: &Fixture) -> u64 {
+    let stats = doc! { "serverStatus": 1 };
+    let status = fixture.mongo.inner.store.database().run_command(stats).await.unwrap();
+    let path = ["metrics", "commands", "aggregate"].into_iter();
+    number(path.fold(&status, |it, key| it.get_document(key).unwrap()), "total")
 }
 
 #[tokio::test]
@@ -220,8 +139,6 @@ async fn g4_a_pool_size_of_one_in_the_url_does_not_stall_locks_slow() {
     let waiting = waiter("n", TTL);
     let _inbox = fixture.registry.add_waiter(waiting.owner);
     expect_queued(fixture.enqueue(&waiting).await);
-    wait_for_stream(&fixture).await;
-    // The stream keeps its connection for a second at a time.
     let start = Instant::now();
     for _ in 0..10 {
         let other = waiter("m", TTL);
@@ -246,8 +163,7 @@ async fn g2_the_read_of_a_watched_lease_never_takes_the_connection_of_a_renewal(
     let acquires = inner.ordinary_requests.acquire_many(inner.pool_size / 2).await;
     let before = reads().await;
     let _watch = fixture.mongo.watch(Renewal::new(holder, token));
-    wait_for_stream(&fixture).await;
-    tokio::time::sleep(ms(200)).await;
+    tokio::time::sleep(ms(1_200)).await;
     assert_eq!(reads().await, before);
     drop(acquires);
     wait_until("the read", || async { reads().await > before }).await;
@@ -261,9 +177,8 @@ async fn g4_a_dropped_collection_wakes_all_waiters_slow() {
     let waiting = waiter("n", TTL);
     let inbox = fixture.registry.add_waiter(waiting.owner);
     fixture.enqueue(&waiting).await;
-    wait_for_stream(&fixture).await;
     fixture.raw.drop().await.unwrap();
-    assert_eq!(next_notice(&inbox).await, Notification::Changed);
+    woken(&fixture.mongo, &waiting, &inbox).await;
     assert_eq!(fixture.poll(&waiting).await, AcquireReply::Gone);
 }
 
@@ -275,7 +190,7 @@ async fn g4_the_first_waiter_is_woken_when_the_lease_expires_slow() {
     let inbox = fixture.registry.add_waiter(waiting.owner);
     let (_, token) = fixture.hold(ms(6_000)).await;
     expect_queued(fixture.enqueue(&waiting).await);
-    assert_eq!(next_notice(&inbox).await, Notification::Changed);
+    woken(&fixture.mongo, &waiting, &inbox).await;
     assert!(expect_granted(fixture.poll(&waiting).await) > token);
 }
 
@@ -292,9 +207,8 @@ async fn g4_a_dead_process_with_two_waiters_costs_one_claim_window_slow() {
     let waiting = waiter("n", TTL);
     let inbox = fixture.registry.add_waiter(waiting.owner);
     assert!(!expect_queued(fixture.enqueue(&waiting).await).first);
-    wait_for_stream(&fixture).await;
     fixture.release(&holder, token).await;
-    assert_eq!(next_notice(&inbox).await, Notification::Changed);
+    woken(&fixture.mongo, &waiting, &inbox).await;
     expect_granted(fixture.poll(&waiting).await);
 }
 
@@ -309,7 +223,7 @@ async fn g4_a_waiter_behind_a_dead_one_is_woken_too_slow() {
     let waiting = waiter("n", TTL);
     let inbox = fixture.registry.add_waiter(waiting.owner);
     assert!(!expect_queued(fixture.enqueue(&waiting).await).first);
-    assert_eq!(next_notice(&inbox).await, Notification::Changed);
+    woken(&fixture.mongo, &waiting, &inbox).await;
     expect_granted(fixture.poll(&waiting).await);
 }
 
@@ -321,39 +235,31 @@ async fn g4_a_standalone_server_is_read_until_the_lock_is_granted() {
     let waiting = waiter("n", TTL);
     let inbox = fixture.registry.add_waiter(waiting.owner);
     expect_queued(fixture.enqueue(&waiting).await);
-    assert_no_notice(&inbox, ms(150)).await;
+    assert!(timeout(ms(150), woken(&fixture.mongo, &waiting, &inbox)).await.is_err());
     fixture.client().await.release(&holder, Some(token), false).await.unwrap();
-    assert_eq!(next_notice(&inbox).await, Notification::Changed, "a read is a hint, never a grant");
+    woken(&fixture.mongo, &waiting, &inbox).await;
     assert!(expect_granted(fixture.poll(&waiting).await) > token);
     let info = fixture.mongo.inspect(&waiting.name).await.unwrap();
     assert_eq!(info.owner, Some(waiting.owner.to_string()));
 }
 
 #[tokio::test]
-#[ignore = "slow: make test-core"]
-async fn g1_malformed_events_are_ignored_slow() {
+#[ignore = "needs a server: make test-core"]
+async fn g1_malformed_references_wake_no_waiter() {
     let fixture = Fixture::new().await;
-    let (holder, token) = fixture.hold(TTL).await;
     let waiting = waiter("n", TTL);
     let inbox = fixture.registry.add_waiter(waiting.owner);
-    fixture.enqueue(&waiting).await;
-    wait_for_stream(&fixture).await;
-    // Gives the client time to read all names once, which finds nothing.
-    tokio::time::sleep(ms(50)).await;
-    let client = fixture.mongo.inner.client;
-    let owner = waiting.owner;
-    for waiter_ref in [
-        format!("{client}:"),
-        format!("{client}:x:5"),
-        format!("{client}:{owner}:"),
-        format!("{client}:{owner}:x"),
-        format!("{client}:{owner}:-1"),
-    ] {
-        fixture.set(doc! { "w": { "$literal": format!(" {waiter_ref}") } }).await;
+    let (client, owner) = (fixture.mongo.inner.client, waiting.owner);
+    let announce = |reference: String| {
+        let update = doc! { "w": format!(" {client}:{reference}") };
+        fixture.mongo.inner.monitor.wake_announced(&waiting.name, &update);
+    };
+    for reference in [String::new(), "x:5".into(), format!("{owner}:"), format!("{owner}:x")] {
+        announce(reference);
     }
-    assert_no_notice(&inbox, ms(200)).await;
-    fixture.release(&holder, token).await;
-    assert_eq!(next_notice(&inbox).await, Notification::Changed);
+    assert_no_notice(&inbox, ms(1)).await;
+    announce(owner.to_string());
+    woken(&fixture.mongo, &waiting, &inbox).await;
 }
 
 #[tokio::test]
@@ -372,8 +278,8 @@ async fn g4_a_cooldown_wakes_the_first_waiter() {
     for waiter in [&impatient, &dead, &first, &second] {
         expect_queued(fixture.enqueue(waiter).await);
     }
-    // Now no read can wake the first waiter, only an event.
-    fixture.mongo.inner.monitor.waiters().remove(&first.name, first.owner);
+    // Now no read can wake the first waiter, only the field `w`, as in earlier builds.
+    fixture.mongo.inner.monitor.unwatch(&first.name, first.owner);
     for waiter in [&first, &second] {
         fixture.set_time(&queue_field(waiter, "s"), 3_600_000).await;
     }
@@ -384,7 +290,6 @@ async fn g4_a_cooldown_wakes_the_first_waiter() {
     fixture.withdraw(&impatient).await;
     assert_eq!(field().await, "", "there is no cooldown yet");
     fixture.set_time(&queue_field(&dead, "s"), -60_000).await;
-    wait_for_stream(&fixture).await;
     for (reader, token) in readers.iter().zip(tokens) {
         retry_request(|| {
             other
@@ -394,7 +299,8 @@ async fn g4_a_cooldown_wakes_the_first_waiter() {
         .await
         .unwrap();
         assert_eq!(field().await, expected(&first, reader));
-        assert_eq!(next_notice(&inbox).await, Notification::Changed);
+        fixture.mongo.inner.monitor.wake_announced(&first.name, &fixture.document().await);
+        woken(&fixture.mongo, &first, &inbox).await;
     }
     fixture.withdraw(&first).await;
     assert_eq!(field().await, expected(&second, &first));
@@ -416,12 +322,12 @@ async fn a_failed_read_wakes_each_waiter_once_slow() {
     let other = MongoDb::connect(&target, &settings, fixture.registry.clone()).await.unwrap();
     let mut inboxes = Vec::new();
     for waiting in [0; 2].map(|_| waiter("n", TTL)) {
-        inboxes.push(fixture.registry.add_waiter(waiting.owner));
+        inboxes.push((fixture.registry.add_waiter(waiting.owner), waiting.clone()));
         retry_request(|| other.acquire_one(&waiting, AcquireMode::Enqueue)).await.unwrap();
     }
     proxy.cut();
-    for inbox in &inboxes {
-        assert_eq!(next_notice(inbox).await, Notification::Changed);
+    for (inbox, waiting) in &inboxes {
+        woken(&other, waiting, inbox).await;
     }
-    assert_eq!(other.inner.monitor.waiters().next_read_at(), None);
+    assert_eq!(other.inner.monitor.waiters().next_due_at(), None);
 }

@@ -35,6 +35,7 @@ pub(super) mod send;
 pub(super) mod session;
 mod tracked;
 pub(super) mod tracking;
+mod watch_list;
 
 /// The most calls in one pipeline. Larger pipelines save round trips, but delay other requests.
 pub(super) const MAX_BATCH_SIZE: usize = 500;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use crate::backend::EventSink;
-use crate::backend::fallback::Fallback;
 use crate::backend::redis::deployment::DeploymentKind;
+use crate::backend::redis::fallback::Fallback;
 use crate::config::replicas::Replicas;
 use crate::diagnostics::ADVICE;
 use crate::diagnostics::stats::Protection;

@@ -116,7 +116,7 @@ fn redis() -> Service {
     Service { variables, _servers: Box::new(server) }
 }
 
-/// Starts a replica set, and a standalone server, which has no change streams.
+/// Starts a replica set, and a standalone server.
 fn mongodb() -> Service {
     if variable(programs::MONGOD).is_none() {
         fetch("mongodb");

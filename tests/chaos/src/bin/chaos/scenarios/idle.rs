@@ -38,7 +38,7 @@ pub(crate) async fn run(Options { backend, waiters, seconds }: Options) -> Resul
         tasks.spawn(async move { lock.acquire().await });
     }
     wait_for_queue_length(&client, "idle", waiters).await?;
-    // Skips the work that only happens once, such as opening a change stream.
+    // Skips the work that only happens once, such as opening connections.
     tokio::time::sleep(ms(2_000)).await;
 
     let total_writes = || block_in_place(|| total_writes(&deployment, leader));

@@ -1,4 +1,4 @@
-//! The long leases that a backend watches, and the times at which it reads them.
+//! The long leases that a node watches, and the times at which it reads them.
 //!
 //! A server only reports that a lock has changed, so a read must find out if the lease is still
 //! there. Other readers and permits change a lock too, so the reads of each name have a rate limit.
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 
-use super::Watch;
+use crate::backend::Watch;
 use crate::mutex::Mutex;
 use crate::name::Name;
 use crate::protocol::messages::Renewal;
@@ -102,16 +102,8 @@ impl WatchList {
         self.state.lock().names.is_empty()
     }
 
-    #[cfg(feature = "redis")]
     pub(crate) fn contains(&self, name: &Name) -> bool {
         self.state.lock().names.contains_key(name)
-    }
-
-    /// Returns the watched leases of a name.
-    #[cfg(feature = "mongodb")]
-    pub(crate) fn leases(&self, name: &Name) -> Vec<Renewal> {
-        let state = self.state.lock();
-        state.names.get(name).into_iter().flat_map(|it| it.leases.values().cloned()).collect()
     }
 
     /// Returns the leases that a read of this name must cover, and true if it has no others.

@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 
-use super::EventSink;
+use crate::backend::EventSink;
 use crate::diagnostics::stats::Protection;
 
 /// The time after which a backend tries a missing command again. It leaves two seconds for that
 /// attempt, because a protection must begin within 10 s of the operator's fix.
-pub(crate) const RETRY_INTERVAL: Duration = Duration::from_secs(8);
+pub(super) const RETRY_INTERVAL: Duration = Duration::from_secs(8);
 
 /// The work without one command. Its protection counts as off while the fallback is active.
-pub(crate) struct Fallback {
+pub(super) struct Fallback {
     command: &'static str,
     protection: Protection,
     events: Arc<dyn EventSink>,
@@ -23,7 +23,7 @@ pub(crate) struct Fallback {
 }
 
 impl Fallback {
-    pub(crate) fn new(
+    pub(super) fn new(
         command: &'static str,
         protection: Protection,
         events: Arc<dyn EventSink>,
@@ -32,25 +32,24 @@ impl Fallback {
         Fallback { command, protection, events, is_active, changed }
     }
 
-    pub(crate) fn is_active(&self) -> bool {
+    pub(super) fn is_active(&self) -> bool {
         self.is_active.load(Ordering::Acquire)
     }
 
     /// Activates the fallback. Returns true if it was inactive, so that the caller warns once.
-    pub(crate) fn begin(&self) -> bool {
+    pub(super) fn begin(&self) -> bool {
         self.set(true)
     }
 
     /// Ends the fallback, if it is active.
-    pub(crate) fn end(&self) {
+    pub(super) fn end(&self) {
         if self.set(false) {
             let (command, protection) = (self.command, self.protection.label());
             tracing::info!(command, protection, "the server now accepts a missing command");
         }
     }
 
-    #[cfg(feature = "redis")]
-    pub(crate) async fn wait_until(&self, is_active: bool) {
+    pub(super) async fn wait_until(&self, is_active: bool) {
         while let changed = self.changed.notified()
             && self.is_active() != is_active
         {
