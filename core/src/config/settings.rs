@@ -237,6 +237,12 @@ impl Settings {
         self.retry_interval() * self.capabilities.attempts_in_flight
     }
 
+    /// Returns how long a batch is awaited if one attempt takes `timeout`. That leaves the last attempt
+    /// to the single requests, which cost the server much more.
+    pub(crate) fn batch_timeout(&self, timeout: Duration) -> Duration {
+        (timeout * (self.capabilities.attempts_in_flight - 1).max(1)).min(self.late_reply_timeout())
+    }
+
     /// Validates the name of a lock.
     ///
     /// On ZooKeeper, fencelock escapes `/` and `%`, but other libraries don't. With such a name,

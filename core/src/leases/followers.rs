@@ -1,13 +1,15 @@
 //! Lets the first request for one name of a lock also take the free names that follow it.
 //!
 //! That name goes the usual way, with its queue, retries and timeouts. Its followers are only asked
-//! for once. If the reply is missing, they are withdrawn, and the remaining names go one by one.
+//! for once, but a late reply is awaited if the server has their request. If the reply is missing,
+//! they are withdrawn, and the remaining names go one by one.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
 use tokio::sync::oneshot::{self, error::TryRecvError};
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::client_inner::{ClientInner, ClientRef};
@@ -47,6 +49,8 @@ struct Sent {
     at: Instant,
     /// Closes without a value if the request's outcome is unknown.
     reply: oneshot::Receiver<FollowerGrants>,
+    /// Cancelled once the request has ended, or was dropped.
+    ended: CancellationToken,
 }
 
 impl Followers {
@@ -75,7 +79,7 @@ impl Followers {
     ) -> ReplyFuture<AcquireReply> {
         let backend = self.client.backend.clone();
         if !std::mem::take(&mut self.may_send) || self.has_missed_reply {
-            return backend.acquire_one(waiter, mode);
+            return self.send_alone(waiter, mode);
         }
         let next = self.names.as_slice();
         let (most, is_separate) = match backend.plan_followers(waiter, next) {
@@ -99,8 +103,11 @@ impl Followers {
         };
         let ((sender, reply), waiter) = (oneshot::channel(), waiter.clone());
         self.misses_left -= requests.len();
-        self.sent = Some(Sent { requests, at: Instant::now(), reply });
+        let ended = CancellationToken::new();
+        let guard = ended.clone().drop_guard();
+        self.sent = Some(Sent { requests, at: Instant::now(), reply, ended });
         Box::pin(async move {
+            let _guard = guard;
             let (reply, grants) = match request.await {
                 Ok((reply, grants)) => (Ok(reply), grants),
                 Err(error) if may_have_written(&error) => return Err(error),
@@ -115,13 +122,37 @@ impl Followers {
         })
     }
 
+    /// Sends a request without followers. A retry first waits for their reply if the server has
+    /// granted the waiter's lock, because the retry's own reply would end that wait.
+    fn send_alone(
+        &self,
+        waiter: &Arc<LockRequest>,
+        mode: AcquireMode,
+    ) -> ReplyFuture<AcquireReply> {
+        let (backend, settings) = (self.client.backend.clone(), &self.client.settings);
+        let limit = settings.batch_timeout(settings.retry_interval()).min(waiter.ttl / 2);
+        let is_awaited =
+            |it: &&Sent| !it.ended.is_cancelled() && Instant::now() < it.at.plus(limit);
+        let Some(sent) = self.sent.as_ref().filter(is_awaited) else {
+            return backend.acquire_one(waiter, mode);
+        };
+        let (ended, until, waiter) = (sent.ended.clone(), sent.at.plus(limit), waiter.clone());
+        Box::pin(async move {
+            let (info, owner) = (backend.inspect(&waiter.name).await, waiter.owner.to_string());
+            if info.is_ok_and(|info| info.holders.iter().any(|it| it.owner == owner)) {
+                with_timeout(Instant::now().until(until), ended.cancelled()).await;
+            }
+            backend.acquire_one(&waiter, mode).await
+        })
+    }
+
     /// Returns the granted followers, once the current name is held. They then count as taken.
     ///
     /// If their reply is missing, or has used up half their ttl, the caller must
     /// [`roll_back`](Self::roll_back) the followers instead.
     pub(super) fn take_granted(&mut self) -> Option<Vec<(Arc<LockRequest>, Grant)>> {
         (self.may_send, self.misses_left) = (true, self.misses_left + MISSES_PER_NAME);
-        let Some(Sent { requests, at: sent, reply }) = &mut self.sent else {
+        let Some(Sent { requests, at: sent, reply, .. }) = &mut self.sent else {
             return Some(Vec::new());
         };
         let (sent, ttl) = (*sent, requests[0].ttl);

@@ -212,8 +212,9 @@ impl LockOptions {
         }
         // Decided here, because a lock with several names changes its options while it acquires.
         self.fair |= !self.can_take_turns(settings);
-        if (self.is_job || !self.min_hold.is_zero()) && !settings.has_request_timeout {
-            self.job_wait = job_wait(self.min_hold);
+        if self.is_job || !self.min_hold.is_zero() {
+            let given = settings.has_request_timeout.then_some(settings.request_timeout);
+            self.job_wait = given.unwrap_or_else(|| job_wait(self.min_hold));
         }
         self.connect_wait = connect_wait(settings.connect_timeout, self.min_hold);
         self.warn_once_about_long_ttl();

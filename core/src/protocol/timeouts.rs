@@ -5,6 +5,8 @@
 //! - **Slow is not busy.** `Timeout` needs a reply that shows another holder or waiter. So the
 //!   first attempt always gets a whole request timeout. `try_acquire` is an acquire with a timeout
 //!   of zero.
+//! - **Unsent is not slow.** While the backend knows that it can't send, a call other than a job ends
+//!   at its timeout, but gets [`MIN_OUTAGE_WAIT`].
 //! - **A job waits for its answer**, for the time of [`job_wait`]. If all its instances gave up in a
 //!   stall, none would run it.
 //! - **A pause for safety is no outage.** After a restart or failover of Redis, the first attempt gets
@@ -28,6 +30,8 @@ use crate::protocol::waiter::WaitConfig;
 const MAX_TRY_WAIT: Duration = Duration::from_secs(30);
 /// The longest time for which a healthy Redis holds grants back, unless its grace period is longer.
 const MAX_PAUSE: Duration = Duration::from_secs(3);
+/// The least time for which a call waits for a primary. A planned switch takes less.
+const MIN_OUTAGE_WAIT: Duration = Duration::from_secs(1);
 /// The least time for which a job waits for its answer, however short its `min_hold` is.
 const MIN_JOB_WAIT: Duration = Duration::from_secs(5);
 
@@ -61,6 +65,8 @@ pub(crate) struct Timeouts {
     /// returned an error since.
     pub(super) was_busy_locally: bool,
     outage: Option<Outage>,
+    /// The backend's reason why it can't send a request now.
+    pub(super) known_outage: Option<Error>,
     /// The longest stall with its grace. On a saturated machine, a sum would remove the limit.
     longest_stall: Duration,
     /// The time that is added once the call has met a pause.
@@ -86,6 +92,7 @@ impl Timeouts {
             unanswered_since: Some(now),
             was_busy_locally: false,
             outage: None,
+            known_outage: None,
             longest_stall: Duration::ZERO,
             pause: Duration::ZERO,
         }
@@ -159,13 +166,20 @@ impl Timeouts {
             _ => self.caller_deadline(),
         };
         let Some(since) = self.unanswered_since else { return end };
-        end.max(since.plus(min_wait.max(self.pause + request_timeout)))
+        let first_reply = match self.known_outage {
+            Some(_) if min_wait.is_zero() => request_timeout.min(MIN_OUTAGE_WAIT),
+            _ => min_wait.max(self.pause + request_timeout),
+        };
+        end.max(since.plus(first_reply))
     }
 
     /// Returns the error to fail with, if the acquire must give up.
     pub(super) fn take_error(&mut self, now: Instant) -> Option<Error> {
         if now < self.end() {
             return None;
+        }
+        if let Some(error) = self.known_outage.take() {
+            self.record_failure(error, now);
         }
         let WaitConfig { ref name, timeout, retry_interval, .. } = self.config;
         let timed_out = Error::timeout(name, timeout.unwrap_or_default());

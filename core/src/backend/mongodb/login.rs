@@ -1,4 +1,4 @@
-//! Keeps the client logged in while its password or its certificates change.
+//! Keeps the client logged in while its password, its certificates or its server change.
 //!
 //! A client of the driver can't change its credentials. So a new one replaces it, but only after
 //! the new one has logged in.
@@ -19,10 +19,12 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::error::{Deployment, RequestError};
+use super::primary::PrimaryWatch;
 use super::tls::check_files;
 use crate::config::reloaded::read_all;
 use crate::error::Result;
 use crate::mutex::Mutex;
+use crate::runtime::clock::Instant;
 
 /// The time between two checks of the files and of the spare connection.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -32,6 +34,8 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 /// A client of the driver, with fixed credentials.
 pub(super) struct Pool {
     pub(super) database: Database,
+    pub(super) primary: PrimaryWatch,
+    created_at: Instant,
     /// True if the credentials come from files, so that another pool can take over.
     is_replaceable: bool,
     /// Cancelled after a rejected login, because the driver then avoids the server for ten seconds.
@@ -42,7 +46,7 @@ pub(super) struct Pool {
 
 impl Pool {
     /// Waits for the reply to a request on this pool, unless the pool is retired first.
-    pub(super) async fn run<T>(
+    async fn run<T>(
         &self,
         request: impl Future<Output = DriverResult<T>>,
     ) -> Result<T, RequestError> {
@@ -122,14 +126,44 @@ impl Login {
         T: Send + 'static,
         F: Future<Output = DriverResult<T>> + Send + 'static,
     {
-        let Pools { main, spare, .. } = self.pools.lock().clone();
+        let pools = self.pools.lock().clone();
+        let reply = self.run_on(&pools, request).await;
+        if reply.as_ref().is_err_and(RequestError::is_from_demoted_server) {
+            self.follow_address(&pools.main);
+        }
+        reply
+    }
+
+    /// Replaces a direct connection's pools, because the address may lead to the new primary by now.
+    /// The driver would keep its connections to the demoted server.
+    fn follow_address(&self, demoted: &Arc<Pool>) {
+        let mut pools = self.pools.lock();
+        if self.factory.options.direct_connection == Some(true)
+            && Arc::ptr_eq(&pools.main, demoted)
+            && demoted.created_at.until(Instant::now()) >= CHECK_INTERVAL
+            && let Ok(new) = self.factory.create()
+        {
+            *pools = new;
+        }
+    }
+
+    async fn run_on<T, F>(
+        &self,
+        pools: &Pools,
+        request: impl Fn(Database) -> F,
+    ) -> Result<T, RequestError>
+    where
+        T: Send + 'static,
+        F: Future<Output = DriverResult<T>> + Send + 'static,
+    {
+        let Pools { main, spare, .. } = pools;
         if !main.retired.is_cancelled() {
             let reply = main.run(request(main.database.clone())).await;
             if !main.is_replaceable || !is_rejected(&reply) {
                 return reply;
             }
         }
-        if let Some(spare) = spare.filter(|spare| !spare.retired.is_cancelled()) {
+        if let Some(spare) = spare.clone().filter(|spare| !spare.retired.is_cancelled()) {
             let request = request(spare.database.clone());
             let reply = spare.run_to_end(&self.factory.runtime, request).await;
             if !is_rejected(&reply) {
@@ -223,12 +257,20 @@ impl PoolFactory {
         Ok(Pools { main, spare, certificates })
     }
 
-    fn create_pool(&self, options: ClientOptions, is_replaceable: bool) -> Result<Arc<Pool>> {
+    fn create_pool(&self, mut options: ClientOptions, is_replaceable: bool) -> Result<Arc<Pool>> {
         let _entered = self.runtime.enter();
+        let (primary, created_at) = (PrimaryWatch::new(&mut options), Instant::now());
         let client = Client::with_options(options);
         let client = client.map_err(|error| self.deployment.translate_url_error(&error))?;
         let (database, retired) = (client.database(&self.database), CancellationToken::new());
-        Ok(Arc::new(Pool { database, is_replaceable, retired, turn: Arc::default() }))
+        Ok(Arc::new(Pool {
+            database,
+            primary,
+            created_at,
+            is_replaceable,
+            retired,
+            turn: Arc::default(),
+        }))
     }
 }
 

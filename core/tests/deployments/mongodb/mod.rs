@@ -12,6 +12,8 @@ use crate::common::{expect_soon, fair_lock, lock, ms, wait_until};
 mod doctor;
 mod failover;
 mod first_use;
+mod late_replies;
+mod no_primary;
 mod permissions;
 mod reads;
 mod tls;

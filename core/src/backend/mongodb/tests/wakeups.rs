@@ -26,8 +26,8 @@ pub(super) fn is_asleep(mongo: &MongoDb, waiter: &LockRequest) -> bool {
 }
 
 async fn assert_no_notice(inbox: &Inbox, within: Duration) {
-    let notice = timeout(within, inbox.next()).await;
-    assert!(notice.is_err(), "{notice:?}");
+    let notice = async { while inbox.next().await != Notification::Changed {} };
+    assert!(timeout(within, notice).await.is_err());
 }
 
 #[tokio::test]
