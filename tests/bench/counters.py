@@ -96,16 +96,13 @@ def start_redis(rig: Rig) -> Server:
 def start_mongodb(rig: Rig) -> Server:
     url = serve(rig, "single", "mongodb")
     admin = rig.enter_context(pymongo.MongoClient[Any](url)).admin
-    # Each event of a change stream has a resume token, and so has each batch.
-    tap = Tap(rig, url, b"\x02_data\x00", b"\x03postBatchResumeToken\x00")
 
     def count() -> Counts:
         metrics = admin.command("serverStatus")["metrics"]
         calls = sum(metrics["commands"][name]["total"] for name in MONGODB_COMMANDS.split())
-        tokens, batches = tap.counts()
-        return Counts(calls, tokens - batches, cursors=metrics["cursor"]["open"]["total"])
+        return Counts(calls, 0, cursors=metrics["cursor"]["open"]["total"])
 
-    return Server(tap.url, count)
+    return Server(url, count)
 
 
 def start_zookeeper(rig: Rig) -> Server:

@@ -22,7 +22,8 @@ const TTL: Duration = Duration::from_secs(600);
 const PATIENCE: Duration = Duration::from_secs(3);
 /// An age at which a lease is watched.
 const LONG: Duration = Duration::from_millis(300);
-const LONG_ON_MONGODB: Duration = Duration::from_millis(2_050);
+/// The longest time from the start of a lease until MongoDB's first read of it.
+const LONG_ON_MONGODB: Duration = Duration::from_millis(1_300);
 
 /// Drops each kind of lease with `event`, before and after its watch has begun, and after a renewal.
 async fn check_notice(title: &str, url: &str, event: impl AsyncFn(&str)) {
@@ -60,7 +61,8 @@ async fn check_forced_release(title: &str, url: &str) {
     let admin = Client::connect(url).await.unwrap();
     let event = async |name: &str| assert!(admin.force_release(name).await.unwrap());
     check_notice(&format!("{title}-force"), url, event).await;
-    assert!(notice_text(url).await.contains("at once"));
+    let promise = if url.starts_with("mongodb") { "within about a second" } else { "at once" };
+    assert!(notice_text(url).await.contains(promise));
 }
 
 /// Checks all four events. `primaries` has the port of each server that stores locks.
@@ -333,7 +335,7 @@ async fn a_proxy_that_rejects_tracking_is_asked_once_and_the_renewal_finds_the_l
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_standalone_mongodb_says_that_holders_find_out_at_their_next_renewal() {
+async fn a_standalone_mongodb_promises_the_same_notice_as_a_replica_set() {
     let server = block_in_place(MongoServer::start);
-    assert!(notice_text(&server.url()).await.contains("next renewal"));
+    assert!(notice_text(&server.url()).await.contains("within about a second"));
 }

@@ -1,4 +1,4 @@
-"""Measures what the change streams of holders cost the service's own writes on MongoDB.
+"""Measures what the holders of long leases cost the service's own writes on MongoDB.
 
 Each round sends the same writes without a holder, and next to clients that each hold one lease. The
 server's processor time varies less than the throughput if the machine has other work.
@@ -18,8 +18,8 @@ from rig import Rig
 ROUNDS = 15
 HOLDERS = (1, 8)
 DOCUMENTS = 500
-# A client watches its lease from an age of 2 s.
-WATCH_SECONDS = 2.5
+# By this age, a client reads its lease in each second.
+WATCH_SECONDS = 1.5
 
 
 def update_singly(stock: Collection[Any]) -> None:
@@ -44,8 +44,6 @@ def measure(url: str, pids: list[int], stock: Collection[Any], holders: int) -> 
             client = stack.enter_context(fencelock.connect(url))
             stack.enter_context(client.lock(f"leader/{number}", timeout=30))
         time.sleep(WATCH_SECONDS)
-        metrics = stock.database.command("serverStatus")["metrics"]
-        assert metrics["cursor"]["open"]["total"] == holders
         costs = []
         for writes in update_singly, update_in_batches:
             before = processor_seconds(pids)
