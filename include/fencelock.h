@@ -1098,9 +1098,9 @@ void fencelock_info_list_free(fencelock_info_list *list);
 [[nodiscard]] uint64_t fencelock_info_token(const fencelock_info *info);
 
 /**
- * Returns how long the lock has been held.
+ * Returns how long the lock has been held. On ZooKeeper, this includes the holder's wait.
  *
- * @return Milliseconds; -1 if the lock is free or the backend does not know (ZooKeeper).
+ * @return Milliseconds; -1 if the lock is free or the backend does not know.
  */
 [[nodiscard]] int64_t fencelock_info_held_ms(const fencelock_info *info);
 
@@ -1148,9 +1148,9 @@ void fencelock_info_list_free(fencelock_info_list *list);
 [[nodiscard]] uint64_t fencelock_info_holder_token(const fencelock_info *info, size_t index);
 
 /**
- * Returns the time since one lease was granted.
+ * Returns the time since one lease was granted. On ZooKeeper, this includes the holder's wait.
  *
- * @return Milliseconds; -1 if there is no such lease or the backend does not know (ZooKeeper).
+ * @return Milliseconds; -1 if there is no such lease or the backend does not know.
  */
 [[nodiscard]] int64_t fencelock_info_holder_held_ms(const fencelock_info *info, size_t index);
 

@@ -152,10 +152,10 @@ def with_options(step: Object) -> Object:
 
 
 def on(backend: str, step: Object) -> Object:
-    """Replaces the times that ZooKeeper doesn't know: the hold time and the rest of the ttl."""
+    """Replaces the rest of the ttl, which ZooKeeper doesn't know."""
     if backend != "zookeeper" or "shows" not in step:
         return step
-    unknown = dict.fromkeys({"held_ms", "ttl_left_ms"} & step["shows"].keys())
+    unknown = dict.fromkeys({"ttl_left_ms"} & step["shows"].keys())
     return {**step, "shows": {**step["shows"], **unknown}}
 
 

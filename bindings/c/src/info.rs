@@ -270,9 +270,9 @@ pub extern "C" fn fencelock_info_token(info: *const fencelock_info) -> u64 {
     field(info, |lock| lock.token).unwrap_or(0)
 }
 
-/// Returns how long the lock has been held.
+/// Returns how long the lock has been held. On ZooKeeper, this includes the holder's wait.
 ///
-/// @return Milliseconds; -1 if the lock is free or the backend does not know (ZooKeeper).
+/// @return Milliseconds; -1 if the lock is free or the backend does not know.
 #[must_use]
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_held_ms(info: *const fencelock_info) -> i64 {
@@ -340,9 +340,9 @@ pub extern "C" fn fencelock_info_holder_token(info: *const fencelock_info, index
     field(info, |lock| lock.holders.get(index)?.token).unwrap_or(0)
 }
 
-/// Returns the time since one lease was granted.
+/// Returns the time since one lease was granted. On ZooKeeper, this includes the holder's wait.
 ///
-/// @return Milliseconds; -1 if there is no such lease or the backend does not know (ZooKeeper).
+/// @return Milliseconds; -1 if there is no such lease or the backend does not know.
 #[must_use]
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_holder_held_ms(info: *const fencelock_info, index: usize) -> i64 {

@@ -37,7 +37,7 @@ pub(crate) fn text(lock: &LockInfo) -> String {
         row("holder", holder.metadata.clone());
         row("owner", Some(holder.owner.clone()));
         row("token", holder.token.map(|token| token.to_string()));
-        row("held", holder.held.map(time::format));
+        row("held", output::held(holder));
         row("ttl left", holder.ttl_left.map(time::format));
         row(
             "limit",

@@ -20,6 +20,7 @@ pub(crate) async fn ls(url: &str, options: &Ls) -> Result<Exit, CliError> {
     let mut locks = listed?;
     // A name is not a path, so * also matches /.
     locks.retain(|lock| pattern.as_ref().is_none_or(|pattern| pattern.matches(&lock.name)));
+    locks.sort_by_key(|lock| std::cmp::Reverse(lock.held));
     if options.format.json {
         output::print(&format!("{}\n", locks.to_json()))?;
     } else if !locks.is_empty() {
@@ -47,7 +48,7 @@ fn table(locks: &[LockInfo]) -> String {
             escape(&lock.name),
             lock.state.as_str().to_owned(),
             shown(lock.token.map(|token| token.to_string())),
-            shown(lock.held.map(time::format)),
+            shown(lock.holders.first().and_then(output::held)),
             shown(lock.ttl_left.map(time::format)),
             lock.queue.len().to_string(),
             shown(output::holder(lock).map(|holder| escape(&holder))),

@@ -54,7 +54,7 @@ pub(crate) enum Command {
     /// expires, but at most a sixth of --ttl before, and KILL when it expires. A command therefore
     /// only survives outages of under a third of --ttl.
     Run(Run),
-    /// List the locks that have holders or waiters
+    /// List the locks that have holders or waiters, longest held first
     Ls(Ls),
     /// Show the holders and waiters of a lock
     Inspect(Inspect),

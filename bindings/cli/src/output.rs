@@ -5,10 +5,11 @@ use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 use std::time::Duration;
 
-use fencelock::{LockInfo, shorten_message};
+use fencelock::{HolderInfo, LockInfo, shorten_message};
 use serde::Serialize;
 
 use crate::exit::CliError;
+use crate::time;
 
 /// Describes the holders of a lock in a few words.
 pub(crate) fn holder(info: &LockInfo) -> Option<String> {
@@ -17,6 +18,13 @@ pub(crate) fn holder(info: &LockInfo) -> Option<String> {
         0 | 1 => first.to_owned(),
         several => format!("{first} and {} more", several - 1),
     })
+}
+
+/// Formats the time for which a holder has had its lock. Only ZooKeeper has leases without an
+/// expiry, and its time is an upper bound, because it includes the holder's wait.
+pub(crate) fn held(holder: &HolderInfo) -> Option<String> {
+    let bound = if holder.ttl_left.is_none() { "at most " } else { "" };
+    Some(format!("{bound}{}", time::format(holder.held?)))
 }
 
 /// Prints a value as one line of JSON.

@@ -61,7 +61,7 @@ fn cells(lock: &LockInfo) -> [String; 6] {
         escape(&lock.name),
         lock.queue.len().to_string(),
         shown(longest_wait(lock).map(time::format)),
-        shown(lock.held.map(time::format)),
+        shown(lock.holders.first().and_then(output::held)),
         shown(lock.holders.first().map(|holder| escape(&holder.to_string()) + &more)),
         shown(lock.queue.first().map(|waiter| escape(&waiter.to_string()))),
     ]

@@ -16,7 +16,7 @@ export interface LockInfo {
   owner: string | null
   /** The fencing token of the lease; null for a foreign holder. In JSON, it's a string. */
   token: bigint | null
-  /** Milliseconds since the acquire; null if unknown. */
+  /** Milliseconds since the acquire, on ZooKeeper including its wait; null if unknown. */
   heldMs: number | null
   /** Milliseconds until the holder's lease expires; null if it has no limit. */
   ttlLeftMs: number | null
@@ -36,7 +36,7 @@ export interface HolderInfo {
   owner: string
   /** The fencing token; null for a foreign holder. */
   token: bigint | null
-  /** Milliseconds since the acquire; null if unknown. */
+  /** Milliseconds since the acquire, on ZooKeeper including its wait; null if unknown. */
   heldMs: number | null
   /** Milliseconds until the lease expires; null if it has no limit. */
   ttlLeftMs: number | null

@@ -187,10 +187,10 @@ def test_inspect_list_and_force_release(client: Client, other: Client, name: str
         info = other.inspect(name)
         assert (info.name, info.state, info.owner) == (name, "held", lease.owner)
         assert (info.token, info.metadata) == (lease.token, "first")
+        assert info.held_ms is not None and info.held_ms >= 0
         if url.startswith("zookeeper:"):
-            assert info.held_ms is None and info.ttl_left_ms is None
+            assert info.ttl_left_ms is None
         else:
-            assert info.held_ms is not None and info.held_ms >= 0
             assert info.ttl_left_ms is not None and 0 < info.ttl_left_ms <= 20_000
         (waiter,) = info.queue
         assert len(waiter.owner) == 32 and waiter.owner != lease.owner

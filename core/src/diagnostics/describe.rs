@@ -32,6 +32,8 @@ fn describe_holder(holder: &HolderInfo) -> String {
         (LockState::Cooldown, _, Some(left)) => {
             format!("it is in cooldown for another {}", HumanDuration(left))
         }
+        // Only ZooKeeper has leases without an expiry, and its time includes the holder's wait.
+        (_, Some(held), None) => format!("held by {holder} for at most {}", HumanDuration(held)),
         (_, Some(held), _) => format!("held by {holder} for {}", HumanDuration(held)),
         _ => format!("held by {holder}"),
     }
@@ -150,6 +152,12 @@ mod tests {
                 0,
                 None,
                 "; held by another kind of client for 12 s",
+            ),
+            (
+                vec![HolderInfo { ttl_left: None, ..holder("nightly", LockState::Held) }],
+                0,
+                None,
+                "; held by \"nightly\" for at most 12 s",
             ),
             (vec![], 2, Some(owner), "; 2 ahead of you"),
             (vec![], 0, Some(owner), ""),

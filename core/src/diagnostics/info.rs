@@ -49,7 +49,7 @@ pub struct LockInfo {
     pub owner: Option<String>,
     /// The fencing token of the lease. `None` if another library holds the lock.
     pub token: Option<Token>,
-    /// How long the lease has been held.
+    /// How long the lease has been held. On ZooKeeper, this includes the wait for the lock.
     pub held: Option<Duration>,
     /// The time until the lease expires, unless it is renewed. `None` if it never expires, or if
     /// the lock is free.
@@ -121,7 +121,7 @@ pub struct HolderInfo {
     pub owner: String,
     /// The fencing token. `None` if another library holds the lock.
     pub token: Option<Token>,
-    /// How long the lease has been held.
+    /// How long the lease has been held. On ZooKeeper, this includes the wait for the lock.
     pub held: Option<Duration>,
     /// The time until the lease expires, unless it is renewed. `None` if it never expires.
     pub ttl_left: Option<Duration>,

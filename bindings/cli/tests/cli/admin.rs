@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::fixture::{Fixture, on_each_backend};
+use crate::fixture::{Fixture, on_each_backend, until};
 
 fn listed(fixture: &Fixture, pattern: &str) -> Vec<Value> {
     let finished = fixture.run(&["ls", "--json", pattern]);
@@ -77,6 +77,29 @@ on_each_backend! {
         assert!(names.iter().all(|name| all.iter().any(|lock| lock["name"] == **name)));
         holders.into_iter().for_each(|holder| drop(holder.end()));
         fixture.run(&["ls", &format!("{name}*")]).assert_silent(0);
+    }
+
+    fn ls_and_top_show_the_oldest_lock_first_with_its_age(fixture) {
+        let name = fixture.name();
+        let names = ["c", "a", "d", "b"].map(|end| format!("{name}/{end}"));
+        let holders = names.each_ref().map(|name| {
+            let holder = fixture.hold(name, &[]);
+            until(|| fixture.inspect(name)["held_ms"].as_u64().unwrap() >= 200);
+            holder
+        });
+        let is_bound = fixture.url.starts_with("zookeeper:");
+        for command in [&["ls"][..], &["top", "--once"]] {
+            // A backend may read its locks at different moments, so a stall can change the order.
+            until(|| {
+                let table = fixture.run(command).output;
+                let rows = Vec::from_iter(table.lines().filter(|row| row.starts_with(&name)));
+                assert!(rows.iter().all(|row| row.contains(" at most ") == is_bound), "{table}");
+                rows.iter().map(|row| row.split(' ').next().unwrap()).eq(&names)
+            });
+        }
+        let text = fixture.run(&["inspect", &names[0]]).output;
+        assert_eq!(text.contains("\nheld      at most "), is_bound, "{text}");
+        holders.into_iter().for_each(|holder| drop(holder.end()));
     }
 
     fn break_ends_a_lease_only_after_confirmation(fixture) {

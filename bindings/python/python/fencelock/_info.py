@@ -30,7 +30,7 @@ class HolderInfo:
     token: int | None
     """The fencing token; None for a foreign holder."""
     held_ms: int | None
-    """Milliseconds since the acquire; None if unknown."""
+    """Milliseconds since the acquire, on ZooKeeper including its wait; None if unknown."""
     ttl_left_ms: int | None
     """Milliseconds until the lease expires; None if it has no limit."""
     limit: int | None
@@ -59,7 +59,7 @@ class LockInfo:
     token: int | None
     """The fencing token of the lease; None for a foreign holder."""
     held_ms: int | None
-    """Milliseconds since the acquire; None if unknown."""
+    """Milliseconds since the acquire, on ZooKeeper including its wait; None if unknown."""
     ttl_left_ms: int | None
     """Milliseconds until the holder's lease expires; None if it has no limit."""
     metadata: str | None

@@ -182,12 +182,11 @@ impl ZooKeeperInner {
         }
     }
 
-    /// Estimates the ZooKeeper leader's time in Unix milliseconds, for displaying waiting times. If
-    /// the lock may have a queue and the session hasn't read the leader's clock yet, creates a
-    /// temporary node to read it. Falls back to the local clock.
+    /// Estimates the ZooKeeper leader's time in Unix milliseconds, for the ages of nodes. If there
+    /// are nodes and the session hasn't read the leader's clock yet, creates a temporary node to
+    /// read it. Falls back to the local clock.
     async fn leader_time_ms(&self, heartbeat: &Heartbeat, node_count: usize) -> i64 {
-        let is_needed = node_count > 1;
-        if is_needed && heartbeat.leader_time_ms().is_none() {
+        if node_count > 0 && heartbeat.leader_time_ms().is_none() {
             let prefix = self.layout.root.child_path(CLOCK_NODE_PREFIX);
             let sent = crate::runtime::clock::Instant::now();
             if let Ok((path, stat)) = heartbeat.session.create(&prefix, b"").await {
@@ -273,26 +272,27 @@ async fn read_queues(
 fn lock_info(name: &Name, mut waiters: Vec<ChildNode>, now: i64) -> LockInfo {
     let names: Vec<_> = waiters.iter().map(|waiter| waiter.name.clone()).collect();
     let waiting = waiters.split_off(holder_count(&names));
+    // A node that an ACL hides has no `ctime`.
+    let age = |stat: NodeStat| {
+        let millis = u64::try_from(now.saturating_sub(stat.ctime)).unwrap_or_default();
+        (stat.ctime > 0).then(|| Duration::from_millis(millis))
+    };
     let holders = waiters.into_iter().map(|ChildNode { name, stat, data }| HolderInfo {
         state: if data.is_some() { LockState::Held } else { LockState::Foreign },
         token: data.as_ref().and_then(|_| stat.token()),
-        // The hold time is unknown, because a node's `ctime` records when the holder began to wait,
-        // not when it got the lock.
-        held: None,
+        // This is an upper bound, because the holder created its node when it began to wait.
+        held: age(stat),
         ttl_left: None,
         limit: reported_limit(parse_limit(&name)),
         owner: data.as_ref().map_or(name, |data| data.owner.to_string()),
         metadata: data.map(|data| data.metadata),
         ..HolderInfo::default()
     });
-    let queue = waiting.into_iter().map(|ChildNode { name, stat, data }| {
-        let age = now.saturating_sub(stat.ctime);
-        WaiterInfo {
-            waiting: Duration::from_millis(u64::try_from(age).unwrap_or_default()),
-            owner: data.as_ref().map_or(name, |data| data.owner.to_string()),
-            metadata: data.map(|data| data.metadata),
-            ..WaiterInfo::default()
-        }
+    let queue = waiting.into_iter().map(|ChildNode { name, stat, data }| WaiterInfo {
+        waiting: age(stat).unwrap_or_default(),
+        owner: data.as_ref().map_or(name, |data| data.owner.to_string()),
+        metadata: data.map(|data| data.metadata),
+        ..WaiterInfo::default()
     });
     LockInfo::new(name.as_str(), holders.collect(), queue.collect())
 }

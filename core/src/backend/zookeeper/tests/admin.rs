@@ -3,7 +3,7 @@
 use fencelock_testkit::zookeeper::{Action, Frame, Op};
 
 use super::*;
-use crate::diagnostics::info::LockState;
+use crate::diagnostics::info::{LockInfo, LockState};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a server: make test-core"]
@@ -16,10 +16,46 @@ async fn g6_inspect_shows_foreign_holders_and_waiters() {
     let info = expect_soon("a reply", fixture.zookeeper.inspect(&name)).await.unwrap();
     let node = |path: &str| path.rsplit('/').next().unwrap().to_owned();
     assert_eq!((info.state, info.owner), (LockState::Foreign, Some(node(&theirs))));
-    assert_eq!((info.token, info.held, info.ttl_left), (None, None, None));
+    assert_eq!((info.token, info.ttl_left), (None, None));
+    assert!(info.held >= Some(info.queue[0].waiting), "{:?}", info.held);
     let queue: Vec<_> = info.queue.iter().map(|waiter| waiter.owner.clone()).collect();
     assert_eq!(queue, [waiting.owner.to_string(), node(&behind)]);
     assert!(info.queue[0].waiting < ms(20_000), "{:?}", info.queue);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
+async fn g6_a_holder_has_the_age_of_its_node_by_the_clock_of_the_leader() {
+    let fixture = Fixture::new().await;
+    let (other, name) = (fixture.other_client().await, Name::new("n").unwrap());
+    let start = Instant::now();
+    expect_granted(other.acquire_one(&waiter(TTL), AcquireMode::Enqueue).await.unwrap());
+    let held = async || fixture.zookeeper.inspect(&name).await.unwrap().held;
+    wait_until("a rising age", || async { held().await >= Some(ms(50)) }).await;
+    let listed = fixture.zookeeper.list().await.unwrap()[0].held.unwrap();
+    // The estimate of the leader's clock is ahead by up to the duration of one request.
+    assert!((ms(50)..2 * start.elapsed()).contains(&listed), "{listed:?}");
+    // This session has no node of its own, so it has created one to read that clock, but only once.
+    let requests = fixture.proxy.take_requests();
+    assert_eq!(requests.iter().filter(|op| **op == Op::Create).count(), 1, "{requests:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a server: make test-core"]
+async fn g6_a_node_that_an_acl_hides_has_no_age() {
+    let fixture = Fixture::new().await;
+    let write_only = [zk::Acl::new(zk::Permission::WRITE, zk::AuthId::anyone())];
+    for _ in 0..2 {
+        let path = fixture.create_foreign_node("lock-").await;
+        fixture.raw.set_acl(&path, &write_only, None).await.unwrap();
+    }
+    let name = Name::new("n").unwrap();
+    // The fixture's server may lag behind.
+    wait_until("a holder and a waiter without an age", || async {
+        let LockInfo { held, queue, .. } = fixture.zookeeper.inspect(&name).await.unwrap();
+        held.is_none() && queue.first().is_some_and(|it| it.waiting.is_zero())
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -14,7 +14,7 @@ import java.util.List;
  * @param owner the owner id of the holder, 32 hexadecimal digits; for a foreign holder, its value;
  *     null if the lock is free
  * @param token the fencing token of the lease; null for a foreign holder, or if the lock is free
- * @param held how long the lock has been held; null if unknown
+ * @param held how long the lock has been held, on ZooKeeper including the wait; null if unknown
  * @param ttlLeft the time until the holder's lease ends without a renewal; null if it has no limit,
  *     or the lock is free
  * @param metadata the holder's metadata; null if none
@@ -57,7 +57,7 @@ public record LockInfo(
      * @param state held, cooldown or foreign
      * @param owner the owner id, 32 hexadecimal digits; for a foreign holder, its value
      * @param token the fencing token; null for a foreign holder
-     * @param held how long the lock has been held; null if unknown
+     * @param held how long the lock has been held, on ZooKeeper including the wait; null if unknown
      * @param ttlLeft the time until the lease ends without a renewal; null if it has no limit
      * @param limit the number of leases that this one allows at the same time; null if it is shared
      * @param metadata the holder's metadata; null if none

@@ -15,7 +15,7 @@ import dev.fencelock.kotlin.ffi.LockState as FfiState
  * @property owner the owner id of the holder, 32 hexadecimal digits; for a foreign holder, its
  *   value; null if the lock is free
  * @property token the fencing token of the lease; null for a foreign holder, or if the lock is free
- * @property held how long the lock has been held; null if unknown
+ * @property held how long the lock has been held, on ZooKeeper including the wait; null if unknown
  * @property ttlLeft the time until the holder's lease ends without a renewal; null if it has no
  *   limit, or the lock is free
  * @property metadata the holder's metadata; null if none
@@ -68,7 +68,7 @@ public data class LockInfo internal constructor(
      * @property state held, cooldown or foreign
      * @property owner the owner id, 32 hexadecimal digits; for a foreign holder, its value
      * @property token the fencing token; null for a foreign holder
-     * @property held how long the lock has been held; null if unknown
+     * @property held how long the lock has been held, on ZooKeeper including the wait; null if unknown
      * @property ttlLeft the time until the lease ends without a renewal; null if it has no limit
      * @property limit the number of leases that this one allows at the same time; null if it is
      *   shared
