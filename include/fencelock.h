@@ -1236,6 +1236,9 @@ void fencelock_info_free(fencelock_info *info);
  * (null = no bound), count and sum_ms. Two fields concern the whole client: paused_time_ms, and
  * unprotected, which has a boolean for failover, restart, notice and handover.
  *
+ * oldest_lease_age_ms is the age of the group's oldest lease, or 0 without one. It keeps rising if
+ * a holder hangs.
+ *
  * @param client The client.
  * @param[out] json To be freed with fencelock_json_free(); NULL on failure.
  * @param[out] err See fencelock_error.

@@ -318,6 +318,8 @@ static void timeout_errors_stats_and_guarantees_have_details(const void *) {
     fencelock_json *json;
     CHECK_OK(fencelock_stats(client, &json, &err));
     CHECK(strstr(fencelock_json_text(json), "\"group\":\"reports\",\"waiting\":0,\"held\":1") != NULL);
+    const char *age = strstr(fencelock_json_text(json), "\"oldest_lease_age_ms\":");
+    CHECK(age != NULL && strtod(strchr(age, ':') + 1, NULL) > 0);
     fencelock_json_free(json);
     CHECK_OK(fencelock_guarantees(client, &json, &err));
     CHECK(strstr(fencelock_json_text(json), "\"subject\":\"reach\"") != NULL);

@@ -25,9 +25,10 @@ const EXPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// and its last lease has ended.
 ///
 /// Install the recorder first. The metrics are `fencelock.wait_time` and `fencelock.use_time` in
-/// seconds, `fencelock.pending_requests`, `fencelock.leases`, `fencelock.lost`,
-/// `fencelock.renewal.failures`, `fencelock.unprotected` and `fencelock.paused_time`. The last one
-/// counts whole seconds, because the counters of `metrics` are integers.
+/// seconds, `fencelock.pending_requests`, `fencelock.leases`, `fencelock.oldest_lease_age` in
+/// seconds, `fencelock.lost`, `fencelock.renewal.failures`, `fencelock.unprotected` and
+/// `fencelock.paused_time`. The last one counts whole seconds, because the counters of `metrics`
+/// are integers.
 ///
 /// # Errors
 ///
@@ -42,7 +43,7 @@ pub fn install(client: &Client) -> Result<()> {
             let groups = client.stats();
             groups.iter().for_each(|stats| exporter.record(stats));
             groups.first().into_iter().for_each(record_client);
-            if is_closed && groups.iter().all(|stats| stats.held == 0) {
+            if is_closed && groups.iter().all(|it| it.held == 0 && it.oldest_lease_age.is_zero()) {
                 return;
             }
             tokio::time::sleep(EXPORT_INTERVAL).await;
@@ -75,6 +76,7 @@ impl Exporter {
         self.add(stats, "", &stats.use_time, &recorder);
         gauge!("fencelock.pending_requests", "group" => group()).set(stats.waiting as f64);
         gauge!("fencelock.leases", "group" => group()).set(stats.held as f64);
+        gauge!("fencelock.oldest_lease_age", "group" => group()).set(stats.oldest_lease_age);
         for (reason, lost) in [("expired", stats.expired), ("revoked", stats.revoked)] {
             counter!("fencelock.lost", "group" => group(), "reason" => reason).absolute(lost);
         }

@@ -31,6 +31,7 @@ async fn the_stats_reach_the_recorder_and_each_sample_counts_once() {
     recorder.install().unwrap();
     let client = Client::connect("memory:").await.unwrap();
     fencelock_metrics::install(&client).unwrap();
+    let before_grant = Instant::now();
     let lease = client.lock("orders/42").unwrap().acquire().await.unwrap();
     // The lease outlives the close, so the export must too.
     client.close().await;
@@ -41,9 +42,18 @@ async fn the_stats_reach_the_recorder_and_each_sample_counts_once() {
         tokio::time::sleep(Duration::from_millis(100)).await;
         read(&snapshotter, &mut found);
     }
+    let age =
+        |found: &HashMap<String, Vec<f64>>| found.get("fencelock.oldest_lease_age orders").cloned();
+    while age(&found) <= Some(vec![0.0]) {
+        assert!(start.elapsed().as_secs() < 60, "{found:?}");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        read(&snapshotter, &mut found);
+    }
+    assert!(age(&found) <= Some(vec![before_grant.elapsed().as_secs_f64()]), "{found:?}");
     lease.release().await.unwrap();
     // The wait was recorded before. It must not be recorded again.
-    while found["fencelock.use_time orders"].is_empty() {
+    while found["fencelock.use_time orders"].is_empty() || age(&found) != Some(vec![0.0]) {
+        assert!(start.elapsed().as_secs() < 120, "{found:?}");
         tokio::time::sleep(Duration::from_millis(100)).await;
         read(&snapshotter, &mut found);
     }

@@ -87,6 +87,11 @@ export interface Stats {
   waitTime: Record<'acquired' | 'timeout' | 'cancelled' | 'unavailable', Histogram>
   /** Hold times of the leases that have ended. */
   useTime: Histogram
+  /**
+   * The age of the oldest lease, or 0 without one. It keeps rising if a holder hangs. A client
+   * always sets this field, but you can leave it out of your own objects.
+   */
+  oldestLeaseAgeMs?: number
 }
 
 /** A histogram of durations. */

@@ -18,6 +18,7 @@ function instrument(client, options) {
   const use = new HistogramExporter(meter.createHistogram('fencelock.use_time', SECONDS))
   const pending = meter.createObservableUpDownCounter('fencelock.pending_requests')
   const leases = meter.createObservableUpDownCounter('fencelock.leases')
+  const age = meter.createObservableGauge('fencelock.oldest_lease_age', { unit: 's' })
   const lost = meter.createObservableCounter('fencelock.lost')
   const failures = meter.createObservableCounter('fencelock.renewal.failures')
   const unprotected = meter.createObservableUpDownCounter('fencelock.unprotected')
@@ -39,12 +40,14 @@ function instrument(client, options) {
       use.record(stats.useTime, { group })
       result.observe(pending, stats.waiting, { group })
       result.observe(leases, stats.held, { group })
+      result.observe(age, stats.oldestLeaseAgeMs / 1000, { group })
       result.observe(lost, stats.expired, { group, reason: 'expired' })
       result.observe(lost, stats.revoked, { group, reason: 'revoked' })
       result.observe(failures, stats.renewalFailures, { group })
     }
   }
-  meter.addBatchObservableCallback(observe, [pending, leases, lost, failures, unprotected, paused])
+  const observables = [pending, leases, age, lost, failures, unprotected, paused]
+  meter.addBatchObservableCallback(observe, observables)
 }
 
 /**

@@ -51,6 +51,12 @@ test('the stats reach OpenTelemetry', async (t) => {
     const [stats] = client.stats()
     assert.deepEqual([stats.group, stats.held, stats.waitTime.timeout.count], ['orders', 1, 1])
     await new Promise((resolve) => setTimeout(resolve, 20))
+    const before = client.stats()[0].oldestLeaseAgeMs / 1000
+    const [{ metrics }] = (await reader.collect()).resourceMetrics.scopeMetrics
+    const after = client.stats()[0].oldestLeaseAgeMs / 1000
+    const [age] = metrics.find((m) => m.descriptor.name === 'fencelock.oldest_lease_age').dataPoints
+    assert.deepEqual(age.attributes, { group: 'orders' })
+    assert.ok(before > 0 && before <= age.value && age.value <= after, `${age.value}`)
   })
   // A sample that is collected twice still counts once.
   for (let round = 0; round < 2; round += 1) {
@@ -61,6 +67,7 @@ test('the stats reach OpenTelemetry', async (t) => {
     assert.deepEqual([...read.keys()].sort(), [
       'fencelock.leases',
       'fencelock.lost',
+      'fencelock.oldest_lease_age',
       'fencelock.paused_time',
       'fencelock.pending_requests',
       'fencelock.renewal.failures',
@@ -72,6 +79,7 @@ test('the stats reach OpenTelemetry', async (t) => {
     assert.deepEqual([use.attributes, use.value.count], [{ group: 'orders' }, 1])
     assert.ok(use.value.sum >= 0.019 && use.value.sum < 60, use.value.sum)
     assert.equal(read.get('fencelock.leases')[0].value, 0)
+    assert.equal(read.get('fencelock.oldest_lease_age')[0].value, 0)
     assert.equal(read.get('fencelock.paused_time')[0].value, 0)
     const [failover] = read.get('fencelock.unprotected')
     assert.deepEqual([failover.attributes, failover.value], [{ protection: 'failover' }, 0])

@@ -29,6 +29,6 @@ test('the types declare every field', () => {
     Guarantee: guarantee,
   })) {
     const [body] = declarations.match(new RegExp(`^export interface ${name} {.*?^}`, 'ms'))
-    assert.deepEqual(body.match(/(?<=^ {2})\w+(?=:)/gm), Object.keys(value), name)
+    assert.deepEqual(body.match(/(?<=^ {2})\w+(?=\??:)/gm), Object.keys(value), name)
   }
 })

@@ -113,6 +113,7 @@ def test_the_stats_reach_prometheus_and_opentelemetry() -> None:
             assert read["fencelock_use_time_seconds_count", "orders"] == 1
             assert 0.02 <= read["fencelock_use_time_seconds_sum", "orders"] < 60
             assert read["fencelock_leases", "orders"] == 0
+            assert read["fencelock_oldest_lease_age_seconds", "orders"] == 0
             assert read["fencelock_pending_requests", "orders"] == 0
             assert read["fencelock_lost_total", "orders", "revoked"] == 0
             assert read["fencelock_renewal_failures_total", "orders"] == 0
@@ -130,6 +131,7 @@ def test_the_stats_reach_prometheus_and_opentelemetry() -> None:
             assert sorted(metrics) == [
                 "fencelock.leases",
                 "fencelock.lost",
+                "fencelock.oldest_lease_age",
                 "fencelock.paused_time",
                 "fencelock.pending_requests",
                 "fencelock.renewal.failures",
@@ -140,6 +142,30 @@ def test_the_stats_reach_prometheus_and_opentelemetry() -> None:
             (use,) = metrics["fencelock.use_time"]
             assert getattr(use, "count") == 1  # noqa: B009
             assert 0.02 <= getattr(use, "sum") < 60  # noqa: B009
+
+
+def test_both_exporters_show_the_age_of_the_oldest_lease_in_seconds() -> None:
+    registry, reader = CollectorRegistry(), InMemoryMetricReader()
+    with (
+        fencelock.connect("memory:") as first,
+        fencelock.connect("memory:") as second,
+        first.lock("orders/1"),
+        second.lock("orders/2"),
+    ):
+        for client in first, second:
+            fencelock.prometheus.register(client, registry)
+        fencelock.opentelemetry.instrument(first, MeterProvider([reader]))
+        wait_until(lambda: second.stats()[0].oldest_lease_age_ms > 100)
+        before = first.stats()[0].oldest_lease_age_ms / 1000
+        age = registry.get_sample_value("fencelock_oldest_lease_age_seconds", {"group": "orders"})
+        data = reader.get_metrics_data()
+        after = first.stats()[0].oldest_lease_age_ms / 1000
+    assert age is not None and before <= age <= after
+    assert data is not None
+    metrics = {it.name: it for it in data.resource_metrics[0].scope_metrics[0].metrics}
+    (point,) = metrics["fencelock.oldest_lease_age"].data.data_points
+    assert point.attributes == {"group": "orders"}
+    assert before <= getattr(point, "value") <= after  # noqa: B009
 
 
 @pytest.mark.slow

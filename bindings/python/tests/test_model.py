@@ -24,5 +24,9 @@ def test_stats_have_every_field() -> None:
     assert from_json(Stats, json.dumps(SAMPLE["stats"])) == Stats(**SAMPLE["stats"] | histograms)
 
 
+def test_stats_can_be_built_without_an_age() -> None:
+    assert Stats("orders", 1, 2, 3, 4, 5, {}, 1.5, {}, Histogram(())).oldest_lease_age_ms == 0
+
+
 def test_a_guarantee_has_every_field() -> None:
     assert asdict(from_json(Guarantee, json.dumps(SAMPLE["guarantee"]))) == SAMPLE["guarantee"]

@@ -87,6 +87,30 @@ def test_a_killed_worker_keeps_its_counts_and_its_leases_until_it_is_marked_dead
     assert (total(folder, USES), total(folder, "fencelock_leases")) == (1, None)
 
 
+def test_the_age_is_the_highest_of_all_clients_in_live_workers(folder: Path) -> None:
+    code = f"""{START}
+from dataclasses import replace
+
+work()
+(stats,) = client.stats()
+for seconds in AGES:
+    other = fencelock.connect("memory:")
+    aged = replace(stats, oldest_lease_age_ms=1000 * float(seconds))
+    other.stats = lambda aged=aged: [aged]
+    fencelock.prometheus.register(other)
+copy(), print("copied"), input()
+"""
+    age = "fencelock_oldest_lease_age_seconds"
+    with (
+        Program(code.replace("AGES", "3, 7, 5")) as first,
+        Program(code.replace("AGES", "2, 4")) as second,
+    ):
+        assert (first.line(), second.line()) == ("copied", "copied")
+        assert total(folder, age) == 7
+    mark_process_dead(first.process.pid, str(folder))  # type: ignore[no-untyped-call]
+    assert total(folder, age) == 4
+
+
 def test_a_forked_child_copies_only_its_own_acquires_while_it_runs(folder: Path) -> None:
     code = f"""{START}
 work(), work(), work(), copy()

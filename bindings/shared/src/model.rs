@@ -89,6 +89,7 @@ pub struct Stats {
     pub paused_time_ms: f64,
     pub wait_time: BTreeMap<String, Vec<Bucket>>,
     pub use_time: Vec<Bucket>,
+    pub oldest_lease_age_ms: f64,
 }
 
 /// One bucket of a histogram. A histogram is a list of these.
@@ -240,6 +241,7 @@ impl ToModel for fencelock::Stats {
             paused_time_ms: to_float_millis(self.paused_time),
             wait_time: wait_time.collect(),
             use_time: self.use_time.buckets.to_model(),
+            oldest_lease_age_ms: to_float_millis(self.oldest_lease_age),
         }
     }
 }

@@ -68,6 +68,7 @@ struct Stats {
     paused_time_ms: f64,
     wait_time: HistogramsByOutcome,
     use_time: Vec<Bucket>,
+    oldest_lease_age_ms: f64,
 }
 
 #[uniffi::remote(Record)]

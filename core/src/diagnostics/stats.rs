@@ -42,6 +42,9 @@ pub struct Stats {
     /// The time in which the client's grants paused for safety, as after a restart of Redis.
     /// Concurrent waits count once, and all groups of a client have the same value.
     pub paused_time: Duration,
+    /// The age of the oldest lease, or zero without one. It keeps rising if a holder hangs. A lost
+    /// lease counts too while the client still renews its key, as after a restart of Redis.
+    pub oldest_lease_age: Duration,
 }
 
 /// A protection that needs a command without which locks still work.

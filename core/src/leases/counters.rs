@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, AtomicU64, Ordering};
 use std::time::Duration;
 
+use super::held_lease::HeldLease;
 use crate::diagnostics::stats::{BUCKET_BOUNDS_MS, Bucket, Histogram, Protection, Stats};
 use crate::error::{Error, ErrorKind};
 use crate::mutex::Mutex;
@@ -79,7 +80,7 @@ impl Counters {
         add_relaxed(&self.renewal_failures, 1);
     }
 
-    fn snapshot(&self, group: &str) -> Stats {
+    fn snapshot(&self, group: &str, oldest_lease_age: Duration) -> Stats {
         let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         // `waiting` and `held` are computed as started minus ended. Read the ended counts first, so
         // that a concurrent update can't make either difference negative.
@@ -100,6 +101,7 @@ impl Counters {
             renewal_failures: load(&self.renewal_failures),
             unprotected: BTreeMap::new(),
             paused_time: Duration::ZERO,
+            oldest_lease_age,
         }
     }
 }
@@ -210,8 +212,15 @@ impl GroupCounters {
         groups.entry(group.to_owned()).or_default().clone()
     }
 
-    pub(crate) fn snapshot(&self) -> Vec<Stats> {
-        self.0.lock().iter().map(|(group, counters)| counters.snapshot(group)).collect()
+    /// Returns each group's statistics, with the age that its oldest of `leases` has at `now`.
+    pub(crate) fn snapshot(&self, leases: &[Arc<HeldLease>], now: Instant) -> Vec<Stats> {
+        let mut ages = BTreeMap::<_, Duration>::new();
+        for held in leases.iter().filter(|held| held.machine().state().has_lock()) {
+            let age = ages.entry(Arc::as_ptr(&held.counters)).or_default();
+            *age = held.machine().deadline.began.until(now).max(*age);
+        }
+        let age = |counters: &_| ages.get(&Arc::as_ptr(counters)).copied().unwrap_or_default();
+        self.0.lock().iter().map(|(group, it)| it.snapshot(group, age(it))).collect()
     }
 }
 
@@ -238,7 +247,7 @@ mod tests {
         let (client, groups) = (ClientCounters::default(), GroupCounters::default());
         groups.counters_for(None, "a");
         let paused_time = || {
-            let mut stats = groups.snapshot();
+            let mut stats = groups.snapshot(&[], Instant::now());
             client.add_to(&mut stats, false);
             stats[0].paused_time
         };
@@ -263,7 +272,7 @@ mod tests {
         ] {
             let groups = GroupCounters::default();
             groups.counters_for(None, name);
-            assert_eq!(groups.snapshot()[0].group, group, "{name}");
+            assert_eq!(groups.snapshot(&[], Instant::now())[0].group, group, "{name}");
         }
     }
 
@@ -279,7 +288,7 @@ mod tests {
                 .finish(Instant::now(), WaitOutcome::Acquired);
         }
         let read: Vec<_> = groups
-            .snapshot()
+            .snapshot(&[], Instant::now())
             .into_iter()
             .map(|s| (s.group, s.wait_time["acquired"].count(), s.held))
             .collect();
@@ -287,7 +296,8 @@ mod tests {
         for number in 0..200 {
             groups.counters_for(None, &format!("{number}/a"));
         }
-        let names: Vec<_> = groups.snapshot().into_iter().map(|stats| stats.group).collect();
+        let names: Vec<_> =
+            groups.snapshot(&[], Instant::now()).into_iter().map(|stats| stats.group).collect();
         assert_eq!((names.len(), names[0].as_str()), (100 + 1, "(others)"));
     }
 }

@@ -1,6 +1,6 @@
 //! Tests the errors, statistics and lists of a lock.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use fencelock::{Client, Error, ErrorKind, LockOptions, Stats};
 
@@ -14,6 +14,7 @@ on_each_backend!(
     a_single_attempt_names_the_holder,
     the_test_lock_of_guarantees_is_released_and_not_counted,
     a_wait_that_a_close_ends_counts_as_cancelled,
+    the_age_of_a_lease_begins_at_its_grant_and_survives_a_renewal,
     #[ignore = "slow: make test-core"]
     stats_count_waits_and_leases_slow,
 );
@@ -105,6 +106,23 @@ async fn a_wait_that_a_close_ends_counts_as_cancelled(fixture: Fixture) {
     let stats = group_stats(&client, "orders");
     assert_eq!((wait_count(&stats, "cancelled"), wait_count(&stats, "unavailable")), (1, 0));
     held.release().await.unwrap();
+}
+
+async fn the_age_of_a_lease_begins_at_its_grant_and_survives_a_renewal(fixture: Fixture) {
+    let client = fixture.client().await;
+    let age = || group_stats(&client, "orders").oldest_lease_age;
+    let orders = lock(&client, "orders/42", ms(30_000));
+    let first = orders.acquire().await.unwrap();
+    let waiting = spawn_waiter(&client, &orders).await;
+    wait_until("a rising age", || async { age() >= ms(100) }).await;
+    first.renew().await.unwrap();
+    assert!(age() >= ms(100));
+    let handover = Instant::now();
+    first.release().await.unwrap();
+    let second = expect_soon("the next lease", waiting).await.unwrap();
+    assert!(age() <= handover.elapsed() + ms(1));
+    second.release().await.unwrap();
+    assert_eq!(age(), Duration::ZERO);
 }
 
 async fn stats_count_waits_and_leases_slow(fixture: Fixture) {

@@ -125,6 +125,8 @@ class Stats:
     """Wait times by outcome: ``acquired``, ``timeout``, ``cancelled`` or ``unavailable``."""
     use_time: Histogram
     """Hold times of the leases that have ended."""
+    oldest_lease_age_ms: float = 0.0
+    """The age of the oldest lease, or 0 without one. It keeps rising if a holder hangs."""
 
 
 @dataclass(frozen=True, slots=True)

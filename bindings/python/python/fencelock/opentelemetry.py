@@ -40,7 +40,7 @@ def instrument(client: Client, meter_provider: MeterProvider | None = None) -> N
             uses.record(stats.use_time, {"group": stats.group})
             yield Observation(stats.waiting, {"group": stats.group})
 
-    def each(read: Callable[[Stats], dict[str, int]]) -> Callable[..., Iterable[Observation]]:
+    def each(read: Callable[[Stats], dict[str, float]]) -> Callable[..., Iterable[Observation]]:
         """Returns a callback that observes numbers by reason. An empty reason adds no label."""
 
         def observe(_: CallbackOptions) -> Iterable[Observation]:
@@ -64,6 +64,12 @@ def instrument(client: Client, meter_provider: MeterProvider | None = None) -> N
     )
     meter.create_observable_up_down_counter(
         "fencelock.leases", [each(lambda s: {"": s.held})], "{lease}", "Locks held now"
+    )
+    meter.create_observable_gauge(
+        "fencelock.oldest_lease_age",
+        [each(lambda s: {"": s.oldest_lease_age_ms / 1000})],
+        "s",
+        "How long the oldest lock has been held",
     )
     meter.create_observable_counter(
         "fencelock.lost",

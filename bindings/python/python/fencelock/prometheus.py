@@ -10,12 +10,14 @@ It needs the package ``prometheus-client``.
 import atexit
 import functools
 import logging
+import operator
 import os
 import sys
 from _thread import start_new_thread
 from collections.abc import Callable, Iterator
 from threading import Lock
 from time import sleep
+from typing import Literal
 from weakref import WeakKeyDictionary
 
 from prometheus_client import REGISTRY, CollectorRegistry, Gauge
@@ -31,12 +33,15 @@ from prometheus_client.samples import Sample
 from ._client import Client
 from ._info import Histogram
 
+_AGE = "fencelock_oldest_lease_age_seconds"
+
 
 def register(client: Client, registry: CollectorRegistry = REGISTRY) -> Callable[..., None]:
     """Adds the stats of ``client`` to ``registry``, by group of locks, unless they are there.
 
-    A registry shows the sum of its clients. A closed client stays in that sum, so no total falls.
-    If you unregister the collector, as tests do, the next call starts a new sum.
+    A registry shows the sum of its clients, and the highest age of their leases. A closed client
+    stays in that sum, so no total falls. If you unregister the collector, as tests do, the next
+    call starts a new sum.
 
     In prometheus-client's multiprocess mode, a thread also copies them to that library's files,
     once a second and at exit. Returns a function that copies them at once, for workers that run no
@@ -92,11 +97,12 @@ class _Copier:
     def __init__(self) -> None:
         self._mutex = Lock()
         self._gauges: dict[str, Gauge] = {}
-        self._copied: dict[Client, dict[tuple[str, ...], float]] = {}
+        self._collector: _StatsCollector | None = None
+        self._copied: dict[tuple[str, ...], float] = {}
 
     def add(self, client: Client) -> None:
         with self._mutex:
-            if not self._copied:
+            if self._collector is None:
                 start_new_thread(self._run, ())
                 atexit.register(self.copy)
                 if hasattr(os, "register_at_fork"):
@@ -106,11 +112,12 @@ class _Copier:
                         after_in_parent=lambda: self._mutex.release(),
                         after_in_child=self._restart,
                     )
-            self._copied.setdefault(client, {})
+                self._collector = _StatsCollector()
+            self._collector.add(client)
 
     def _restart(self) -> None:
         self._mutex = Lock()
-        self._copied = {client: {} for client in self._copied}  # a child's stats begin at zero
+        self._copied = {}  # a child's stats begin at zero
         # `Thread.start` would wait, and gevent would run the parent's requests meanwhile.
         start_new_thread(self._run, ())
 
@@ -122,13 +129,12 @@ class _Copier:
     def copy(self, *_: object, **__: object) -> None:
         try:
             with self._mutex:
-                for client, copied in self._copied.items():
-                    for family in _StatsCollector(client).collect():
-                        self._copy_family(family, copied)
+                for family in self._collector.collect() if self._collector else ():
+                    self._copy_family(family)
         except (OSError, ValueError) as error:
             logging.getLogger("fencelock").warning(_COPY_FAILED, error)
 
-    def _copy_family(self, family: Metric, copied: dict[tuple[str, ...], float]) -> None:
+    def _copy_family(self, family: Metric) -> None:
         for name, labels, value, *_ in family.samples:
             if name not in self._gauges:
                 self._gauges[name] = Gauge(
@@ -136,14 +142,23 @@ class _Copier:
                     family.documentation,
                     labels,
                     registry=None,
-                    # A sum outlives its worker, so a total never falls.
-                    multiprocess_mode="livesum" if family.type == "gauge" else "sum",
+                    multiprocess_mode=_multiprocess_mode(family),
                 )
             key = (name, *labels.values())
-            if value != copied.get(key):
-                gauge = self._gauges[name]
-                (gauge.labels(**labels) if labels else gauge).inc(value - copied.get(key, 0))
-                copied[key] = value
+            if value != self._copied.get(key):
+                gauge = self._gauges[name].labels(**labels) if labels else self._gauges[name]
+                if name == _AGE:
+                    gauge.set(value)
+                else:
+                    gauge.inc(value - self._copied.get(key, 0))
+                self._copied[key] = value
+
+
+def _multiprocess_mode(family: Metric) -> Literal["livemax", "livesum", "sum"]:
+    if family.name == _AGE:
+        return "livemax"
+    # A sum outlives its worker, so a total never falls.
+    return "livesum" if family.type == "gauge" else "sum"
 
 
 _COPY_FAILED = (
@@ -156,8 +171,8 @@ _copier = _Copier()
 
 
 class _StatsCollector(Collector):
-    def __init__(self, *clients: Client) -> None:
-        self._clients = clients
+    def __init__(self) -> None:
+        self._clients: tuple[Client, ...] = ()
 
     def add(self, client: Client) -> None:
         if client not in self._clients:
@@ -177,6 +192,7 @@ class _StatsCollector(Collector):
         )
         pending = GaugeMetricFamily("fencelock_pending_requests", "Waits now", labels=group)
         leases = GaugeMetricFamily("fencelock_leases", "Locks held now", labels=group)
+        age = GaugeMetricFamily(_AGE, "How long the oldest lock has been held", labels=group)
         lost = CounterMetricFamily("fencelock_lost", "Locks that were lost", labels=reason)
         failures = CounterMetricFamily(
             "fencelock_renewal_failures", "Renewals that failed", labels=group
@@ -199,19 +215,21 @@ class _StatsCollector(Collector):
             uses.add_metric(here, _buckets(stats.use_time), stats.use_time.sum_ms / 1000)
             pending.add_metric(here, stats.waiting)
             leases.add_metric(here, stats.held)
+            age.add_metric(here, stats.oldest_lease_age_ms / 1000)
             lost.add_metric([*here, "expired"], stats.expired)
             lost.add_metric([*here, "revoked"], stats.revoked)
             failures.add_metric(here, stats.renewal_failures)
-        yield from map(_add_up, (waits, uses, pending, leases, lost, failures, unprotected, paused))
+        yield from map(_merge, (waits, uses, pending, leases, lost, failures, unprotected, paused))
+        yield _merge(age, max)
 
 
-def _add_up(family: Metric) -> Metric:
-    """Replaces the samples of each series by their sum, because clients can share a group."""
+def _merge(family: Metric, combine: Callable[[float, float], float] = operator.add) -> Metric:
+    """Combines the samples of each series, because clients can share a group."""
     totals: dict[tuple[str, ...], Sample] = {}
     for sample in family.samples:
         key = (sample.name, *sample.labels.values())
         earlier = totals[key].value if key in totals else 0
-        totals[key] = sample._replace(value=earlier + sample.value)
+        totals[key] = sample._replace(value=combine(earlier, sample.value))
     family.samples = list(totals.values())
     return family
 

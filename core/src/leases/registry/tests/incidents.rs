@@ -36,7 +36,7 @@ impl Fixture {
     }
 
     fn stats(&self) -> Stats {
-        self.groups.snapshot().remove(0)
+        self.groups.snapshot(&[], at(0)).remove(0)
     }
 }
 

@@ -80,18 +80,20 @@ final class Json {
         return number.longValue();
     }
 
-    /** Creates a record, whose only constructor must be the canonical one. */
+    /** Creates a record with its canonical constructor. */
     private static Object toRecord(Map<?, ?> fields, Class<?> type) {
         RecordComponent[] components = type.getRecordComponents();
         if (components.length != fields.size()) {
             throw new InternalException(type + " doesn't match the fields " + fields.keySet());
         }
         Object[] values = new Object[components.length];
+        Class<?>[] types = new Class<?>[components.length];
         for (int i = 0; i < components.length; i++) {
+            types[i] = components[i].getType();
             values[i] = convert(fields.get(fieldName(components[i])), components[i].getGenericType());
         }
         try {
-            return type.getDeclaredConstructors()[0].newInstance(values);
+            return type.getDeclaredConstructor(types).newInstance(values);
         } catch (ReflectiveOperationException e) {
             throw failure(type, e);
         }

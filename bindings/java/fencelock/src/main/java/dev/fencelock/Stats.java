@@ -20,6 +20,7 @@ import java.util.Map;
  * @param waitTime the wait times by outcome: {@code acquired}, {@code timeout}, {@code cancelled} or
  *     {@code unavailable}
  * @param useTime the hold times of the leases that have ended
+ * @param oldestLeaseAge the age of the oldest lease, or zero without one; it keeps rising if a holder hangs
  */
 public record Stats(
         String group,
@@ -31,7 +32,47 @@ public record Stats(
         Map<String, Boolean> unprotected,
         Duration pausedTime,
         Map<String, Histogram> waitTime,
-        Histogram useTime) {
+        Histogram useTime,
+        Duration oldestLeaseAge) {
+    /**
+     * Creates stats whose {@link #oldestLeaseAge} is zero.
+     *
+     * @param group see {@link #group}
+     * @param waiting see {@link #waiting}
+     * @param held see {@link #held}
+     * @param expired see {@link #expired}
+     * @param revoked see {@link #revoked}
+     * @param renewalFailures see {@link #renewalFailures}
+     * @param unprotected see {@link #unprotected}
+     * @param pausedTime see {@link #pausedTime}
+     * @param waitTime see {@link #waitTime}
+     * @param useTime see {@link #useTime}
+     */
+    public Stats(
+            String group,
+            long waiting,
+            long held,
+            long expired,
+            long revoked,
+            long renewalFailures,
+            Map<String, Boolean> unprotected,
+            Duration pausedTime,
+            Map<String, Histogram> waitTime,
+            Histogram useTime) {
+        this(
+                group,
+                waiting,
+                held,
+                expired,
+                revoked,
+                renewalFailures,
+                unprotected,
+                pausedTime,
+                waitTime,
+                useTime,
+                Duration.ZERO);
+    }
+
     @JsonValue
     private Object toJson() {
         return Json.fields(this);

@@ -9,6 +9,7 @@ import io.micrometer.core.instrument.FunctionTimer;
 import io.micrometer.core.instrument.Gauge;
 import io.micrometer.core.instrument.MeterRegistry;
 import io.micrometer.core.instrument.Tags;
+import io.micrometer.core.instrument.TimeGauge;
 import io.micrometer.core.instrument.binder.MeterBinder;
 import java.util.List;
 import java.util.Map;
@@ -108,6 +109,10 @@ public final class FencelockMetrics implements MeterBinder {
         void register(MeterRegistry registry, Set<String> outcomes) {
             gauge("fencelock.pending_requests", Stats::waiting, registry);
             gauge("fencelock.leases", Stats::held, registry);
+            Supplier<Number> age = () -> currentStats().oldestLeaseAge().toNanos();
+            TimeGauge.builder("fencelock.oldest_lease_age", age, TimeUnit.NANOSECONDS)
+                    .tag("group", name)
+                    .register(registry);
             counter("fencelock.lost", Tags.of("reason", "expired"), Stats::expired, registry);
             counter("fencelock.lost", Tags.of("reason", "revoked"), Stats::revoked, registry);
             counter("fencelock.renewal.failures", Tags.empty(), Stats::renewalFailures, registry);

@@ -8,6 +8,7 @@ import dev.fencelock.RustLock;
 import dev.fencelock.Stats;
 import io.micrometer.core.instrument.Gauge;
 import io.micrometer.core.instrument.MockClock;
+import io.micrometer.core.instrument.TimeGauge;
 import io.micrometer.core.instrument.simple.SimpleMeterRegistry;
 import java.util.List;
 import org.junit.jupiter.api.AfterEach;
@@ -45,6 +46,23 @@ class FencelockMetricsTest {
         registry.forEachMeter(meter -> meter.measure().forEach(value -> value.getValue()));
         assertEquals(groups, registry.get("fencelock.use_time").meters().size());
         assertTrue(copiedGroups >= groups && copiedGroups <= 2 * groups, copiedGroups + " copies");
+    }
+
+    @Test
+    void theAgeOfTheOldestLeaseRisesUntilItsRelease() {
+        RustLock held = client.acquire("orders/42");
+        new FencelockMetrics(client::stats, clock).bindTo(registry);
+        TimeGauge age = registry.get("fencelock.oldest_lease_age")
+                .tag("group", "orders")
+                .timeGauge();
+        long before = client.stats().getFirst().oldestLeaseAge().toNanos();
+        clock.addSeconds(1);
+        long shown = Math.round(age.value() * 1e9);
+        long after = client.stats().getFirst().oldestLeaseAge().toNanos();
+        assertTrue(before > 0 && before <= shown && shown <= after, before + " " + shown + " " + after);
+        held.close();
+        clock.addSeconds(1);
+        assertEquals(0, age.value());
     }
 
     @Test

@@ -20,6 +20,8 @@ import kotlin.time.Duration.Companion.milliseconds
  * @property pausedTime the time in which the client's grants paused for safety; the same in all groups
  * @property waitTime the wait times by outcome: `acquired`, `timeout`, `cancelled` or `unavailable`
  * @property useTime the hold times of the leases that have ended
+ * @property oldestLeaseAge the age of the oldest lease, or zero without one; it keeps rising if a
+ *   holder hangs
  */
 @ConsistentCopyVisibility
 public data class Stats internal constructor(
@@ -33,6 +35,7 @@ public data class Stats internal constructor(
     val pausedTime: Duration,
     val waitTime: Map<String, Histogram>,
     val useTime: Histogram,
+    val oldestLeaseAge: Duration,
 ) {
     /**
      * A histogram of durations.
@@ -70,6 +73,7 @@ public data class Stats internal constructor(
             stats.pausedTimeMs.milliseconds,
             stats.waitTime.mapValues { (_, time) -> histogram(time) },
             histogram(stats.useTime),
+            stats.oldestLeaseAgeMs.milliseconds,
         )
 
         private fun histogram(buckets: List<FfiBucket>) = Histogram(

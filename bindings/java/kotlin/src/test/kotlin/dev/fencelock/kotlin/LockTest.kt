@@ -136,6 +136,7 @@ class LockTest {
                 // A busy server may not reply in time.
                 assertTrue(error.holder == null || error.holder.token == lease.token)
                 assertEquals(1L, client.stats().single().held)
+                assertTrue(client.stats().single().oldestLeaseAge >= 200.milliseconds)
                 assertTrue(start.elapsedNow() >= 200.milliseconds)
                 assertWithin(250.milliseconds, start.elapsedNow())
                 awaitQueued(client, "a", 0)
