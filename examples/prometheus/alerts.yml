@@ -1,7 +1,7 @@
 # Alerts for services in Python and Spring. Name this file in the `rule_files` of your Prometheus.
 #
 # A group's series appear when a process first uses that group, so a count may begin at 1, which
-# `increase` doesn't see. The second line of each rule therefore finds series that are new.
+# `increase` doesn't see. The second line of the first two rules therefore finds new series.
 # A rule can still miss an event if its process exits before the next scrape, or restarts and returns
 # with its old count. Timeouts get no alert, because each skipped job counts as one.
 groups:
@@ -28,6 +28,18 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} cannot use the lock server for the group "{{ $labels.group }}"'
           runbook_url: ../../core/docs/operate.md#the-server-is-unavailable
+
+      # Without `max_hold`, a holder that hangs keeps its lock forever. Set the limit above your
+      # longest job. A leader holds its lock for as long as it runs, so give such a lock the option
+      # `group="leader"`, or add its group here, as in "leader|backup".
+      - alert: FencelockLockHeldTooLong
+        expr: fencelock_oldest_lease_age_seconds{group!~"leader"} > 3600
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.instance }} has held a lock of the group "{{ $labels.group }}" for {{ $value | humanizeDuration }}'
+          description: 'Find the lock with `fencelock ls`. If it is meant to be held this long, give it the group "leader".'
+          runbook_url: ../../core/docs/operate.md#a-lock-seems-stuck
 
       # The other protections only save time, so they get no alert.
       - alert: FencelockUnprotected

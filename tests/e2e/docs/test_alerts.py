@@ -89,6 +89,38 @@ def test_an_alert_fires_while_a_protection_against_two_holders_is_off(tmp_path: 
     programs.run(tmp_path, "promtool", "test", "rules", "tests.yml")
 
 
+def test_an_alert_fires_while_a_lease_is_older_than_an_hour_unless_it_is_a_leaders(
+    tmp_path: Path,
+) -> None:
+    def expectation(minute: int, groups: list[str]) -> object:
+        return {
+            "expr": 'count by (group) (ALERTS{alertname="FencelockLockHeldTooLong"})',
+            "eval_time": f"{minute}m",
+            "exp_samples": [
+                {"labels": f'{{group="{it}"}}' if it else "{}", "value": 1} for it in groups
+            ],
+        }
+
+    ages = {
+        "order": "0+60x70 0x20",  # hangs until an operator stops it
+        "": "0+60x90",
+        "leader": "0+60x90",
+        "report": "0+60x45 0+60x45",  # two long jobs, without a pause
+    }
+    test = {
+        "interval": "1m",
+        "input_series": [
+            {"series": f'fencelock_oldest_lease_age_seconds{{group="{group}"}}', "values": values}
+            for group, values in ages.items()
+        ],
+        "promql_expr_test": [
+            expectation(*it) for it in [(60, []), (61, ["", "order"]), (71, [""]), (90, [""])]
+        ],
+    }
+    (tmp_path / "tests.yml").write_text(json.dumps({"rule_files": [str(RULES)], "tests": [test]}))
+    programs.run(tmp_path, "promtool", "test", "rules", "tests.yml")
+
+
 class Prometheus:
     """A Prometheus with the example's rules, which scrapes a service every two seconds."""
 
@@ -203,4 +235,4 @@ def series_of_the_page(has_buckets: bool) -> set[str]:
     page = pages.text("core/docs/operate.md")
     names = re.findall(r"^\| `fencelock\.\S+` \| `(\w+)`", page, re.M)
     ends = ["_count", "_sum", *(["_bucket"] if has_buckets else [])]
-    return {name + end for name in names for end in (ends if name.endswith("_seconds") else [""])}
+    return {it + end for it in names for end in (ends if it.endswith("_time_seconds") else [""])}
