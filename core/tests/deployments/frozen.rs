@@ -62,7 +62,7 @@ async fn calls_end_on_a_frozen_zookeeper() {
 #[tokio::test]
 async fn a_listing_may_take_longer_than_the_request_timeout_slow() {
     let server = RedisServer::start();
-    server.query::<()>(&["EVAL", "for i = 1, 10000 do redis.call('SET', i, 1) end", "0"]);
+    server.query::<()>(&["EVAL", "for i = 1, 40000 do redis.call('SET', i, 1) end", "0"]);
     let proxy = Proxy::to(server.port());
     let (start, timeout) = (std::time::Instant::now(), ms(1_000));
     let options = ClientOptions::new().request_timeout(timeout);

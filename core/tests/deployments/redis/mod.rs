@@ -6,6 +6,7 @@ mod doctor;
 mod failovers;
 mod frozen_at_connect;
 mod grace_option;
+mod list;
 mod long_outages;
 mod managed;
 mod missing_commands;

@@ -29,8 +29,8 @@ const MAX_VALUE_BYTES: usize = 1024;
 const MAX_INSPECTED_ENTRIES: usize = 1000;
 /// A heartbeat's score is this number plus its expiry; see `script/lua/common.lua`.
 const ID_SCORE_BASE: u64 = 10_u64.pow(16);
-/// The number of keys that the server examines in one SCAN call.
-const SCAN_COUNT: usize = 500;
+/// The number of keys that the server examines in one SCAN call, during which it serves no other client.
+const SCAN_COUNT: usize = 2000;
 
 impl Router {
     pub(crate) async fn inspect(&self, name: &Name) -> Result<LockInfo> {
