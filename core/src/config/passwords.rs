@@ -63,8 +63,8 @@ impl Passwords {
         self.file.as_ref().map(Reloaded::current)
     }
 
-    /// Adds a likely cause to `AuthFailed`. fencelock can't trim a password, because a space or a
-    /// quote may belong to it.
+    /// Adds a likely cause to the `AuthFailed` of a failed login. fencelock can't trim a password,
+    /// because a space or a quote may belong to it.
     pub(crate) fn explain(&self, error: Error) -> Error {
         let is_likely =
             || self.has_stray_end || self.file.iter().any(|file| has_stray_end(&file.last()));

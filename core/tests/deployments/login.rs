@@ -85,3 +85,48 @@ async fn g4_a_passing_error_of_a_login_on_mongodb_is_no_wrong_password() {
     assert_eq!(error.kind().code(), "UNAVAILABLE", "{error}");
     assert!(error.to_string().contains("overloaded"), "{error}");
 }
+
+/// This password is right, although its space looks like a mistake.
+const SPACED_PASSWORD: &str = "secret ";
+
+async fn assert_login_is_not_blamed(url: &str, options: ClientOptions, code: &str) -> String {
+    let error = lock_once(url, options).await.unwrap_err();
+    let text = error.to_string();
+    assert!(error.kind().code() == code && !text.contains("user name or password"), "{text}");
+    text
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_error_after_a_login_on_mongodb_does_not_blame_the_password() {
+    let server = block_in_place(MongoServer::start_with_auth);
+    let role = doc! { "role": "read", "db": "fencelock" };
+    block_in_place(|| server.create_user("app", SPACED_PASSWORD, role));
+    let url = format!("mongodb://{}/", server.host());
+    let login = |user, password| ClientOptions::new().username(user).password(password);
+    assert_login_is_not_blamed(&url, login("app", SPACED_PASSWORD), "AUTH_FAILED").await;
+
+    let fail_like_atlas = |commands: &[&str]| {
+        let data = doc! { "failCommands": commands, "errorCode": 8000, "appName": "fencelock" };
+        block_in_place(|| server.fail_commands(100, data));
+    };
+    fail_like_atlas(&["findAndModify", "update"]);
+    assert_login_is_not_blamed(&server.url(), ClientOptions::new(), "UNAVAILABLE").await;
+    fail_like_atlas(&["saslContinue"]);
+    let error = Client::connect(&server.url()).await.unwrap_err();
+    assert_eq!(error.kind().code(), "AUTH_FAILED", "{error}");
+    assert!(error.to_string().contains("user name or password"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_missing_permission_on_redis_does_not_blame_the_password() {
+    let service = block_in_place(|| RedisSentinel::start(0));
+    let password = format!(">{SPACED_PASSWORD}");
+    let user = ["ACL", "SETUSER", "app", "on", &password, "+@connection"];
+    service.servers[0].query::<()>(&user);
+    let login = ClientOptions::new().username("app").password(SPACED_PASSWORD);
+    assert_login_is_not_blamed(&service.servers[0].url(), login, "AUTH_FAILED").await;
+    service.query_sentinels(&user);
+    let login = ClientOptions::new().sentinel_user("app").sentinel_password(SPACED_PASSWORD);
+    let text = assert_login_is_not_blamed(&service.url(), login, "AUTH_FAILED").await;
+    assert!(text.contains("allow that command"), "{text}");
+}

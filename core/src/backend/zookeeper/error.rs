@@ -5,6 +5,9 @@ use std::fmt;
 use crate::config::passwords::Passwords;
 use crate::error::{Error, ErrorKind};
 
+const CHECK_CONNECTIONS: &str =
+    "that this machine hasn't reached the server's maxClientCnxns (60 connections by default)";
+
 /// The reason why a request failed. It is `Clone` so that a failure to open a session can be
 /// returned to every request that was waiting for that session.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -98,13 +101,13 @@ impl Ensemble {
             RequestError::SessionEnded => {
                 Error::unavailable(format!("the session at {self} has ended"))
             }
-            // The driver reports a failed handshake like a server that is down.
+            // The driver reports a failed handshake and a rejected connection like a server that is down.
             RequestError::Unreachable(why) if self.uses_tls => Error::unavailable(format!(
-                "{self} cannot be reached over TLS: {}; if it is running, check that the port uses TLS, that its certificate matches tls_ca and the host and doesn't have CA:TRUE, and that it trusts tls_cert",
+                "{self} cannot be reached over TLS: {}; if it is running, check that the port uses TLS, that its certificate matches tls_ca, has the host as a subject alternative name (a common name isn't enough) and doesn't have CA:TRUE, that it trusts tls_cert, and {CHECK_CONNECTIONS}",
                 hide(why)
             )),
             RequestError::Unreachable(why) => Error::unavailable(format!(
-                "{self} cannot be reached: {}; check the host and the port, and that a majority of its servers is running",
+                "{self} cannot be reached: {}; check the host and the port, that a majority of its servers is running, and {CHECK_CONNECTIONS}",
                 hide(why)
             )),
             RequestError::Busy(why) => Error::unavailable(format!("{self}: {}", hide(why))),

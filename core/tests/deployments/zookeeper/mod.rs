@@ -1,5 +1,6 @@
 //! ZooKeeper with partitions, permissions, TLS and a chroot.
 
+mod connection_limit;
 mod counter_overflow;
 mod doctor;
 mod outages;

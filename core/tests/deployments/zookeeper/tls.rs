@@ -96,3 +96,24 @@ async fn over_tls_only_certificates_of_the_ca_are_trusted() {
     let (_server, port) = start(&authority.ca_file(), &server).await;
     expect_rejected(&format!("zookeeper://{}/", port.host()), trusting()).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_error_for_a_certificate_with_only_a_common_name_names_the_remedy() {
+    let authority = CertificateAuthority::new("trusted");
+    let (cert, key) = authority.sign("client", "client", 2100);
+    let options = ClientOptions::new().tls_ca(authority.ca_file()).tls_cert(cert).tls_key(key);
+    let server = authority.sign_common_name("127.0.0.1", None);
+    let (_server, port) = start(&authority.ca_file(), &server).await;
+    let url = format!("zookeeper://{}/", port.host());
+    // The server's first handshake may outlast the connect timeout.
+    let rejected = async {
+        loop {
+            let text = Client::connect_with(&url, options.clone()).await.unwrap_err().to_string();
+            if text.contains("over TLS") {
+                return text;
+            }
+        }
+    };
+    let text = expect_soon("a failed handshake", rejected).await;
+    assert!(text.contains("subject alternative name") && text.contains("maxClientCnxns"), "{text}");
+}
