@@ -361,6 +361,15 @@ impl Session {
         })
     }
 
+    /// Returns the ensemble's configuration. It is empty on a standalone server, or if it is hidden.
+    pub(super) async fn read_config(&self) -> Result<String, RequestError> {
+        self.wait_until_connected().await?;
+        match self.connection().client.get_config().await {
+            Err(zk::Error::NoAuth | zk::Error::NoNode) => Ok(String::new()),
+            reply => Ok(String::from_utf8_lossy(&reply?.0).into_owned()),
+        }
+    }
+
     /// Makes the connected server catch up with the leader. The leader replies without consulting a
     /// quorum, so success doesn't prove that the session is alive.
     pub(super) fn sync<'a>(&'a self, path: &'a str) -> RequestFuture<'a, ()> {

@@ -1,7 +1,9 @@
-//! Tests the guarantees of single servers, replicas and Sentinel.
+//! Tests the guarantees of single servers, replicas, Sentinel and a quorum.
 
 use fencelock::{Client, Safety};
 use fencelock_testkit::redis::{RedisPair, RedisSentinel, RedisServer};
+
+use crate::common::wait_until;
 
 /// Returns the subjects that are at risk.
 async fn risks(url: &str) -> Vec<&'static str> {
@@ -52,4 +54,33 @@ async fn a_failover_is_a_risk_unless_locks_wait_for_replicas() {
         let option = remedy.split(' ').find(|word| word.starts_with("fl.")).unwrap();
         assert_eq!(risks(&format!("{}?{option}", sentinel.url())).await, ["restart"]);
     }
+}
+
+async fn safety(client: &Client, subject: &str) -> Safety {
+    client.guarantees().await.unwrap().iter().find(|it| it.subject == subject).unwrap().safety
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_settings_of_a_silent_server_of_a_quorum_are_unknown() {
+    let servers = [(); 3].map(|()| RedisServer::start());
+    let url = format!("redis-quorum://{}", servers.each_ref().map(RedisServer::host).join(","));
+    let client = Client::connect(&url).await.unwrap();
+    for subject in ["memory", "clock"] {
+        wait_until("all replies", || async { safety(&client, subject).await == Safety::Safe })
+            .await;
+    }
+    servers[2].freeze();
+    for subject in ["memory", "clock"] {
+        assert_eq!(safety(&client, subject).await, Safety::Unknown, "{subject}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_settings_of_a_silent_sentinel_are_unknown() {
+    let service = tokio::task::block_in_place(|| RedisSentinel::start(1));
+    service.freeze_sentinel(0);
+    let client = Client::connect(&service.url()).await.unwrap();
+    assert_eq!(safety(&client, "failover").await, Safety::Unknown);
+    service.thaw_sentinels();
+    wait_until("all replies", || async { safety(&client, "failover").await == Safety::Safe }).await;
 }

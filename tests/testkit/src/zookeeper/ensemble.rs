@@ -62,11 +62,17 @@ impl ZooKeeperEnsemble {
 
     /// Starts an ensemble with more lines in each `zoo.cfg`. Its members connect directly.
     pub fn start_with(members: usize, config: &[&str]) -> Self {
+        Self::start_with_roles(&vec!["participant"; members], config)
+    }
+
+    /// Works like [`start_with`](Self::start_with). Each role is `participant` or `observer`.
+    pub fn start_with_roles(roles: &[&str], config: &[&str]) -> Self {
         start_with_retries(|| {
-            let ports = PeerPorts::reserve(members);
+            let ports = PeerPorts::reserve(roles.len());
+            let line = |n: usize| format!("{}:{}", ports[n].config_line(n), roles[n]);
             let mut config = vec![config.join("\n")];
-            config.extend(ports.iter().enumerate().map(|(n, ports)| ports.config_line(n)));
-            Self::try_start(vec![config; members], Network::new(), ports)
+            config.extend((0..roles.len()).map(line));
+            Self::try_start(vec![config; roles.len()], Network::new(), ports)
         })
     }
 

@@ -53,7 +53,7 @@ impl Router {
             all.push(self.memory_guarantee(&info));
             let failover = self.failover_guarantee(&node, &info);
             all.push(match node.endpoint.sentinels() {
-                Some(it) => check_down_after(failover, it.down_after().await),
+                Some(it) => check_down_after(failover, &it.down_after().await),
                 None => failover,
             });
             all.push(match node.ask::<(u64, u64)>(&cmd("TIME")).await? {
@@ -109,8 +109,7 @@ impl Router {
         match self.context.replicas.get() {
             Replicas::NONE if replicas == 0 => new(
                 Safety::Safe,
-                "There is no replica to fail over to, so no lock can be acquired while the server \
-                 is down."
+                "No replica is connected, so no lock can be acquired while the server is down."
                     .into(),
             ),
             Replicas::NONE => new(
@@ -249,8 +248,15 @@ fn memory_guarantee(info: &ServerInfo, keeps_deadlines: bool) -> Guarantee {
 }
 
 /// Adds the risk of sentinels that wait so long that a failover ends the leases with the default ttl.
-fn check_down_after(failover: Guarantee, down_after: Option<Duration>) -> Guarantee {
-    let Some(time) = down_after.filter(|time| *time > DEFAULT_TTL / 2) else { return failover };
+fn check_down_after(failover: Guarantee, down_after: &[Option<Duration>]) -> Guarantee {
+    let Some(&time) = down_after.iter().flatten().max().filter(|time| **time > DEFAULT_TTL / 2)
+    else {
+        if failover.safety != Safety::Safe || !down_after.contains(&None) {
+            return failover;
+        }
+        let text = format!("A sentinel hasn't reported its settings. {}", failover.text);
+        return Guarantee::new("failover", Safety::Unknown, text);
+    };
     let text = format!(
         "Sentinel waits for {} before a failover (down-after-milliseconds), so holders with the \
          default ttl lose their leases. {}",

@@ -12,7 +12,7 @@ use super::replies::Wait;
 use super::voter::Voter;
 use crate::backend::redis::owner_value::LockValue;
 use crate::backend::redis::script::quorum::FORCE_RELEASE;
-use crate::diagnostics::guarantees::Guarantee;
+use crate::diagnostics::guarantees::{Guarantee, Safety};
 use crate::diagnostics::info::{HolderInfo, LockInfo, LockState};
 use crate::error::{Error, Result};
 use crate::name::Name;
@@ -108,13 +108,19 @@ impl QuorumInner {
     /// matter. A restart or failover is safe, because the server then stops voting until
     /// `longest_ttl` has passed.
     pub(super) async fn guarantees(&self) -> Result<Vec<Guarantee>> {
-        let (mut all, per_voter) = join(
-            self.check_servers(),
-            self.query_all(|voter| async move { voter.router.server_guarantees().await }),
-        )
-        .await;
-        let matters = |guarantee: &Guarantee| ["memory", "clock"].contains(&guarantee.subject);
-        all.extend(per_voter?.into_iter().flatten().filter(matters));
+        let wait = Wait { deadline: Instant::NEVER, grace: self.request_timeout / 2 };
+        let query = |voter: Arc<Voter>| async move { voter.router.server_guarantees().await };
+        let (mut all, replies) =
+            join(self.check_servers(), self.ask_all(wait, query, |_| false)).await;
+        if !replies.has_majority() {
+            return Err(self.no_majority_error(&replies));
+        }
+        let subjects = ["memory", "clock"];
+        all.extend(replies.values().flatten().filter(|it| subjects.contains(&it.subject)).cloned());
+        if replies.values().count() < self.voters.len() {
+            let text = "Not all servers have replied.";
+            all.extend(subjects.map(|subject| Guarantee::new(subject, Safety::Unknown, text)));
+        }
         all.push(Guarantee::late_notice("a quorum doesn't watch its keys"));
         Ok(Guarantee::worst_per_subject(all))
     }

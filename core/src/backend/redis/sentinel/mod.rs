@@ -162,10 +162,11 @@ impl Sentinels {
         self.fallback.is_active()
     }
 
-    /// Returns the longest `down-after-milliseconds` of the sentinels.
-    pub(crate) async fn down_after(&self) -> Option<Duration> {
+    /// Returns the `down-after-milliseconds` of each sentinel with a vote, if it has ever told it.
+    pub(crate) async fn down_after(&self) -> Vec<Option<Duration>> {
         self.hear_all(Instant::now()).await;
-        self.state.lock().members.iter().filter_map(|member| member.view()?.down_after).max()
+        let members = self.state.lock().members.clone();
+        members.iter().filter(|it| it.has_vote()).map(|it| it.view()?.down_after).collect()
     }
 
     /// Returns true if the last query has named another primary.
