@@ -44,7 +44,7 @@ impl BackendKind {
             uses_sessions: false,
         };
         let server = Capabilities { has_turns: true, has_batch_release: true, ..local };
-        let replicated = Capabilities { request_slots: Some(32), attempts_in_flight: 5, ..server };
+        let replicated = Capabilities { attempts_in_flight: 5, ..server };
         match self {
             BackendKind::Memory | BackendKind::File => local,
             BackendKind::Redis => Capabilities {
@@ -61,9 +61,16 @@ impl BackendKind {
                 // MongoDB repeats an update each time that another one changes the document first.
                 burst: 4,
                 watch_delay: Some(WATCH_DELAY),
+                // With more, a batch of new names crowds out the few readers of a popular name.
+                request_slots: Some(48),
+                // An open change stream makes each write of the server's other users more expensive.
+                watch_delay: Some(Duration::from_secs(2)),
                 ..replicated
             },
-            BackendKind::ZooKeeper => Capabilities { uses_sessions: true, ..replicated },
+            // With more slots, the calls in flight on a slow server outlast their timeouts for longer.
+            BackendKind::ZooKeeper => {
+                Capabilities { request_slots: Some(64), uses_sessions: true, ..replicated }
+            }
         }
     }
 }

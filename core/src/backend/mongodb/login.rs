@@ -138,7 +138,7 @@ impl Login {
     /// The driver would keep its connections to the demoted server.
     fn follow_address(&self, demoted: &Arc<Pool>) {
         let mut pools = self.pools.lock();
-        if self.factory.options.direct_connection == Some(true)
+        if self.factory.deployment.is_direct
             && Arc::ptr_eq(&pools.main, demoted)
             && demoted.created_at.until(Instant::now()) >= CHECK_INTERVAL
             && let Ok(new) = self.factory.create()
