@@ -1,4 +1,5 @@
 import dev.fencelock.Fencelock;
+import dev.fencelock.LockOptions;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Configuration;
 import org.springframework.integration.support.locks.LockRegistry;
@@ -22,6 +23,6 @@ import org.springframework.integration.support.locks.LockRegistry;
 public class LeaderRegistry {
     @Bean
     LockRegistry lockRegistry(Fencelock client) {
-        return key -> client.lock(key.toString());
+        return key -> client.lock(key.toString(), LockOptions.defaults().group("leader"));
     }
 }

@@ -14,7 +14,7 @@ process.once('SIGTERM', () => client.close())
 
 while (!client.closed) {
   try {
-    await client.lock('shop/leader').using(async (lease) => {
+    await client.lock('shop/leader', { group: 'leader' }).using(async (lease) => {
       while (lease.held && !client.closed) {
         // Pass `lease.signal` on, so that a loss aborts the work. `check` then tells a loss from
         // other errors.

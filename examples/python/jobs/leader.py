@@ -21,7 +21,7 @@ client = fencelock.connect("redis://127.0.0.1/", lazy=True)
 def campaign() -> None:
     while not client.closed:
         try:
-            with client.lock("shop/leader") as lease:
+            with client.lock("shop/leader", group="leader") as lease:
                 while lease.held and not client.closed:
                     take_one_unit(lease.token)  # one short piece of the leader's work
                     time.sleep(0.1)

@@ -1,6 +1,7 @@
 package dev.fencelock.spring;
 
 import dev.fencelock.Fencelock;
+import dev.fencelock.LockOptions;
 import org.springframework.context.annotation.Bean;
 import org.springframework.integration.support.locks.LockRegistry;
 
@@ -8,6 +9,6 @@ import org.springframework.integration.support.locks.LockRegistry;
 class OwnRegistry {
     @Bean
     LockRegistry lockRegistry(Fencelock client) {
-        return key -> client.lock(key.toString());
+        return key -> client.lock(key.toString(), LockOptions.defaults().group("leader"));
     }
 }
