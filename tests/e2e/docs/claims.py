@@ -44,7 +44,7 @@ CLAIMS = [
             ("migrate/README.md", "Finish under the lock", "test_late_commit.py"),
             ("migrate/README.md", "Replace the expiry", "test_expiry.py"),
             ("migrate/README.md", "From `SET NX`", "test_sales.py"),
-            ("operate.md", "Several Python workers", "test_metrics.py"),
+            ("monitoring.md", "Several Python workers", "test_metrics.py"),
             ("backends/redis.md", "Sentinel", "test_sentinel_page.py"),
         ]
     ),

@@ -20,6 +20,17 @@ pytestmark = pytest.mark.slow
 
 RULES = pages.ROOT / "examples/prometheus/alerts.yml"
 LOST, UNAVAILABLE = "FencelockLockLost", "FencelockServerUnavailable"
+METRICS = {
+    "fencelock_wait_time_seconds",
+    "fencelock_use_time_seconds",
+    "fencelock_pending_requests",
+    "fencelock_leases",
+    "fencelock_oldest_lease_age_seconds",
+    "fencelock_lost_total",
+    "fencelock_renewal_failures_total",
+    "fencelock_unprotected",
+    "fencelock_paused_time_seconds_total",
+}
 SERIES = {
     LOST: 'fencelock_lost_total{reason="expired"}',
     UNAVAILABLE: 'fencelock_wait_time_seconds_count{outcome="unavailable"}',
@@ -220,7 +231,7 @@ def test_prometheus_counts_each_acquire_and_fires_at_a_loss_and_at_an_outage(
         for name in "fencelock_unprotected", "fencelock_paused_time_seconds_total":
             recent += prometheus.query(f"last_over_time({name}[1h])")
         found = {labels["__name__"] for labels, _ in recent}
-        assert found == series_of_the_page(has_buckets=kind == "gunicorn")
+        assert found == series_of(METRICS, has_buckets=kind == "gunicorn")
 
         get(port, "lose")
         wait_until(prometheus.fired)
@@ -231,8 +242,11 @@ def test_prometheus_counts_each_acquire_and_fires_at_a_loss_and_at_an_outage(
     assert prometheus.fired() == [(LOST, group), (UNAVAILABLE, "order")]
 
 
-def series_of_the_page(has_buckets: bool) -> set[str]:
-    page = pages.text("core/docs/operate.md")
-    names = re.findall(r"^\| `fencelock\.\S+` \| `(\w+)`", page, re.M)
+def test_the_metrics_of_the_page_exist() -> None:
+    page = pages.text("core/docs/monitoring.md")
+    assert set(re.findall(r"^\| `fencelock\.\S+` \| `(\w+)`", page, re.M)) <= METRICS
+
+
+def series_of(names: set[str], has_buckets: bool) -> set[str]:
     ends = ["_count", "_sum", *(["_bucket"] if has_buckets else [])]
     return {it + end for it in names for end in (ends if it.endswith("_time_seconds") else [""])}

@@ -1,4 +1,4 @@
-"""The metrics of a Python service count all of its workers, if it follows operate.md."""
+"""The metrics of a Python service count all of its workers, if it follows monitoring.md."""
 
 import fcntl
 import json
@@ -241,7 +241,7 @@ def ship(order):
 def test_celery_counts_each_task_of_children_that_it_replaces(
     service: Service, samples: CollectorRegistry
 ) -> None:
-    recipe = pages.code("core/docs/operate.md", "python", "Several Python workers")
+    recipe = pages.code("core/docs/monitoring.md", "python", "Several Python workers")
     service.write("tasks.py", TASKS.format(prefix=service.prefix), recipe)
     assert service.python("-c", "import tasks\nfor n in range(20): tasks.ship.delay(n)").wait() == 0
     options = ["--concurrency=4", "--max-tasks-per-child=3"]
