@@ -19,6 +19,8 @@ pub(crate) struct Capabilities {
     pub(crate) attempts_in_flight: u32,
     /// True if a dropped request makes the backend [suspect](crate::protocol::link) its connection.
     pub(crate) suspects_silence: bool,
+    /// True if the first waiter's poll may be a mere claim, whose reply misses an expiry.
+    pub(crate) claims_early: bool,
     /// True if clients can take turns. Without a server, there is no round trip to save.
     pub(crate) has_turns: bool,
     /// The age at which the backend must be asked to watch a lease.
@@ -38,6 +40,7 @@ impl BackendKind {
             request_slots: None,
             attempts_in_flight: 1,
             suspects_silence: false,
+            claims_early: false,
             has_turns: false,
             watch_delay: None,
             has_batch_release: false,
@@ -60,11 +63,10 @@ impl BackendKind {
                 poll_schedule: PollSchedule::SLOW,
                 // MongoDB repeats an update each time that another one changes the document first.
                 burst: 4,
+                claims_early: true,
                 watch_delay: Some(WATCH_DELAY),
                 // With more, a batch of new names crowds out the few readers of a popular name.
                 request_slots: Some(48),
-                // An open change stream makes each write of the server's other users more expensive.
-                watch_delay: Some(Duration::from_secs(2)),
                 ..replicated
             },
             // With more slots, the calls in flight on a slow server outlast their timeouts for longer.

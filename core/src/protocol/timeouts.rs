@@ -65,8 +65,8 @@ pub(crate) struct Timeouts {
     /// returned an error since.
     pub(super) was_busy_locally: bool,
     outage: Option<Outage>,
-    /// The backend's reason why it can't send a request now.
-    pub(super) known_outage: Option<Error>,
+    /// The backend's reason why it can't send a request now, and since when this call knows it.
+    pub(super) known_outage: Option<(Error, Instant)>,
     /// The longest stall with its grace. On a saturated machine, a sum would remove the limit.
     longest_stall: Duration,
     /// The time that is added once the call has met a pause.
@@ -166,11 +166,9 @@ impl Timeouts {
             _ => self.caller_deadline(),
         };
         let Some(since) = self.unanswered_since else { return end };
-        let first_reply = match self.known_outage {
-            Some(_) if min_wait.is_zero() => request_timeout.min(MIN_OUTAGE_WAIT),
-            _ => min_wait.max(self.pause + request_timeout),
-        };
-        end.max(since.plus(first_reply))
+        let first_reply = since.plus(min_wait.max(self.pause + request_timeout));
+        let known = self.known_outage.as_ref().filter(|_| min_wait.is_zero());
+        end.max(known.map_or(first_reply, |(_, at)| at.plus(MIN_OUTAGE_WAIT).min(first_reply)))
     }
 
     /// Returns the error to fail with, if the acquire must give up.
@@ -178,7 +176,7 @@ impl Timeouts {
         if now < self.end() {
             return None;
         }
-        if let Some(error) = self.known_outage.take() {
+        if let Some((error, _)) = self.known_outage.take() {
             self.record_failure(error, now);
         }
         let WaitConfig { ref name, timeout, retry_interval, .. } = self.config;

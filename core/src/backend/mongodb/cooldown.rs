@@ -1,4 +1,4 @@
-//! Wakes the first waiter during a cooldown, which may end before that client's next read.
+//! Announces a cooldown to the first waiter, if it belongs to the releasing client or an earlier build.
 
 use mongodb::bson::{Document, doc};
 

@@ -17,8 +17,11 @@ use super::document::{self, entries};
 use super::error::RequestError;
 use super::pipeline::{to_millis, to_raw_document};
 use super::store::Store;
-use super::waiters::{Due, LockSnapshot, Position, READ_INTERVAL, Read, WaiterTable};
+use super::waiters::{
+    Due, LockSnapshot, MAX_FIRST_INTERVAL, Position, READ_INTERVAL, Read, WaiterTable,
+};
 use crate::backend::{EventSink, reply_within};
+use crate::config::settings::Settings;
 use crate::mutex::Mutex;
 use crate::name::Name;
 use crate::protocol::messages::{LockRequest, Queued};
@@ -34,6 +37,7 @@ pub(super) struct LockMonitor {
     client: ClientId,
     /// The limit for a read. It is the retry interval, because reads don't wait for replication.
     pub(super) request_timeout: Duration,
+    claims_early: bool,
     pub(super) events: Arc<dyn EventSink>,
     waiters: Mutex<WaiterTable>,
     /// Announces that the next read may be due earlier.
@@ -45,10 +49,12 @@ impl LockMonitor {
         store: Arc<Store>,
         events: Arc<dyn EventSink>,
         client: ClientId,
-        request_timeout: Duration,
+        settings: &Settings,
     ) -> Self {
         let (waiters, changed) = Default::default();
-        LockMonitor { store, client, request_timeout, events, waiters, changed }
+        let request_timeout = settings.retry_interval();
+        let claims_early = settings.capabilities.claims_early;
+        LockMonitor { store, client, request_timeout, claims_early, events, waiters, changed }
     }
 
     pub(super) fn waiters(&self) -> MutexGuard<'_, WaiterTable> {
@@ -87,19 +93,25 @@ impl LockMonitor {
     }
 
     /// Reads each contended lock at its scheduled time. Runs until the future is dropped.
-    pub(super) async fn run(&self) {
+    pub(super) async fn run(self: Arc<Self>) {
         loop {
             let (changed, due_at) = (self.changed.notified(), self.waiters().next_due_at());
             match due_at.map(|at| Instant::now().until(at)) {
                 None => changed.await,
-                Some(Duration::ZERO) => self.read_due_locks().await,
+                // One late reply must not delay the next read beyond the time for a claim.
+                Some(Duration::ZERO) => {
+                    _ = timeout(READ_INTERVAL, tokio::spawn(self.clone().read_due_locks())).await
+                }
                 Some(left) => timeout(left, changed).await.unwrap_or_default(),
             }
         }
     }
 
-    async fn read_due_locks(&self) {
-        let Due { claims, reads: due } = self.waiters().take_due(Instant::now());
+    async fn read_due_locks(self: Arc<Self>) {
+        let now = Instant::now();
+        // While secondaries lag, an early claim would delay the one that can succeed.
+        let may_claim = self.claims_early && self.store.latency.recent(now) < MAX_FIRST_INTERVAL;
+        let Due { claims, reads: due } = self.waiters().take_due(now, may_claim);
         claims.into_iter().for_each(|owner| self.events.on_lock_changed(owner));
         for reads in due.chunks(MAX_NAMES_PER_READ) {
             let reading = self.read_queues(reads).map_err(|it| self.store.translate_error(&it));

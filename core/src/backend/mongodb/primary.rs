@@ -27,6 +27,11 @@ impl PrimaryWatch {
         watch
     }
 
+    /// A direct connection's writes may reach a new primary while the driver watches the old one.
+    pub(super) fn record_write(&self) {
+        *self.0.lock() = None;
+    }
+
     pub(super) fn why_missing(&self) -> Option<String> {
         self.0.lock().clone()
     }

@@ -14,10 +14,10 @@ use crate::runtime::clock::Instant;
 
 /// The limits of the time between two requests of the first waiter, which is a sixteenth of its wait.
 const MIN_INTERVAL: Duration = Duration::from_millis(5);
-const MAX_FIRST_INTERVAL: Duration = Duration::from_millis(250);
+pub(super) const MAX_FIRST_INTERVAL: Duration = Duration::from_millis(250);
 /// The longest time between two reads near the head of a queue, which leaves time for a claim.
 pub(super) const READ_INTERVAL: Duration = Duration::from_millis(500);
-/// The time between two reads at the end of a long queue, or after a failure.
+/// The time between two reads at the end of a long queue.
 const MAX_READ_INTERVAL: Duration = Duration::from_secs(1);
 /// The time for which the first waiter claims the lock without a read. That saves a round trip, but
 /// each claim waits for a majority.
@@ -143,10 +143,10 @@ impl WaiterTable {
     }
 
     /// Begins the requests that are due, and the reads that are due soon, which share one command.
-    pub(super) fn take_due(&mut self, now: Instant) -> Due {
-        let (mut due, has_few_locks) =
-            (Due::default(), self.0.len() <= MAX_LOCKS_WITH_EARLY_CLAIMS);
-        for lock in self.0.values_mut().filter(|lock| has_few_locks && lock.due_at <= now) {
+    pub(super) fn take_due(&mut self, now: Instant, may_claim: bool) -> Due {
+        let may_claim = may_claim && self.0.len() <= MAX_LOCKS_WITH_EARLY_CLAIMS;
+        let mut due = Due::default();
+        for lock in self.0.values_mut().filter(|lock| may_claim && lock.due_at <= now) {
             let is_early = now < lock.moved_at.plus(EARLY_CLAIM_TIME).min(lock.read_by);
             if let Some(first) = lock.first.filter(|_| is_early && lock.limit == 1) {
                 lock.has_early_claim = true;
@@ -156,7 +156,7 @@ impl WaiterTable {
         }
         if self.next_due_at().is_some_and(|at| at <= now) {
             for (name, lock) in self.0.iter_mut().filter(|(_, lock)| lock.shares_read_from <= now) {
-                lock.due_at = now.plus(MAX_READ_INTERVAL);
+                lock.due_at = now.plus(lock.min_interval().max(READ_INTERVAL));
                 let owners = lock.owners.keys().copied().collect();
                 due.reads.push(Read { name: name.clone(), owners });
             }
@@ -197,6 +197,10 @@ impl WatchedLock {
         (self.moved_at.until(now) / 16).clamp(MIN_INTERVAL, MAX_FIRST_INTERVAL)
     }
 
+    fn min_interval(&self) -> Duration {
+        MAX_READ_INTERVAL.min(MIN_INTERVAL * self.ahead.div_ceil(self.limit))
+    }
+
     /// Schedules the next request after a reply that shows this position.
     fn record(&mut self, position: Position, now: Instant) {
         let handovers_passed = self.ahead.saturating_sub(position.ahead) / self.limit;
@@ -204,19 +208,19 @@ impl WatchedLock {
         if std::mem::replace(&mut self.ahead, position.ahead) != position.ahead {
             self.moved_at = now;
         }
-        let interval = match self.ahead / self.limit {
+        let interval = match self.ahead.div_ceil(self.limit) {
             0 => self.first_interval(now),
             // Read again halfway to the head of the queue, so that a slow queue gets fewer reads.
             handovers => (time_per_handover * handovers / 2)
                 .min(READ_INTERVAL.min(MAX_FIRST_INTERVAL * handovers))
-                .max(MAX_READ_INTERVAL.min(MIN_INTERVAL * handovers)),
+                .max(self.min_interval()),
         };
         let until_poll = match self.time_until_poll(position) {
             // Leave the woken waiter time for its poll.
             Duration::ZERO => HEAD_START,
             left => left,
         };
-        self.read_by = now.plus(interval.max(MAX_FIRST_INTERVAL).min(until_poll));
+        self.read_by = now.plus(MAX_FIRST_INTERVAL.min(interval * 4).max(interval).min(until_poll));
         self.schedule(interval, now);
     }
 

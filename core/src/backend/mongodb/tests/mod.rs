@@ -272,7 +272,10 @@ fn url(variable: &str) -> String {
 fn settings(collection: &str) -> Settings {
     // These tests check the content of a reply, not the speed of a busy machine.
     let options = ClientOptions::new().connect_timeout(HANG_TIMEOUT).request_timeout(HANG_TIMEOUT);
-    options.collection(collection).into_settings(BackendKind::MongoDb).unwrap()
+    let mut settings = options.collection(collection).into_settings(BackendKind::MongoDb).unwrap();
+    // These tests poll without a wake-up, and expect the whole truth.
+    settings.capabilities.claims_early = false;
+    settings
 }
 
 async fn try_connect(url: &str, settings: &Settings) -> Result<MongoDb> {

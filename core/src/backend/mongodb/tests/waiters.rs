@@ -18,7 +18,7 @@ fn requests(waiters: &[Arc<LockRequest>], position: Position, until: u64) -> [Ve
     let (mut table, [mut claims, mut reads]) = (WaiterTable::default(), [vec![], vec![]]);
     waiters.iter().for_each(|it| table.insert(it, position.ahead == 0, position, at(0)));
     while let Some(now) = table.next_due_at().filter(|due| *due < at(until)) {
-        let (due, millis) = (table.take_due(now), at(0).until(now).as_millis());
+        let (due, millis) = (table.take_due(now, true), at(0).until(now).as_millis());
         for waiter in waiters.iter().filter(|it| due.claims.contains(&it.owner)) {
             assert_eq!(table.begin_poll(waiter, now), Poll::EarlyClaim);
             table.miss_claim(waiter, now);
@@ -56,10 +56,26 @@ fn g4_the_first_waiter_asks_after_a_sixteenth_of_its_wait_and_only_claims_in_its
     let [claims, reads] = requests(&[waiter("n", TTL)], FIRST, 9_000);
     assert!(claims[0] == 5 && (900..1_000).contains(claims.last().unwrap()), "{claims:?}");
     // Only a read finds a cooldown.
-    assert!(reads[0] == 250 && reads.windows(2).all(|it| it[1] - it[0] <= 250), "{reads:?}");
+    assert!(reads[0] == 20 && reads.windows(2).all(|it| it[1] - it[0] <= 250), "{reads:?}");
     let all = Vec::from_iter(BTreeSet::from_iter(claims.into_iter().chain(reads)));
     assert!(all.windows(2).all(|it| it[1] - it[0] <= (it[0] / 16 + 1).clamp(5, 250)), "{all:?}");
     assert!(all.len() < 110, "{all:?}");
+}
+
+#[test]
+fn g4_a_waiter_only_reads_while_writes_are_slow_and_repeats_a_late_read_in_time() {
+    let mut table = WaiterTable::default();
+    table.insert(&waiter("n", TTL), true, FIRST, at(0));
+    let due = table.take_due(at(5), false);
+    assert_eq!((due.claims.len(), due.reads.len()), (0, 1));
+    assert_eq!(table.next_due_at(), Some(at(505)));
+}
+
+#[test]
+fn readers_behind_the_first_one_read_less_often() {
+    let reader = [waiter_with_limit("n", TTL, "", u32::MAX)];
+    let count = |ahead| requests(&reader, Position { ahead, ..FIRST }, 1_000)[1].len();
+    assert!(count(3) * 3 < count(0), "{} and {}", count(3), count(0));
 }
 
 #[test]
@@ -75,9 +91,9 @@ fn a_lock_that_is_read_rarely_does_not_join_each_read_of_another() {
     table.insert(&waiter("far", TTL), false, Position { ahead: 100, ..FIRST }, at(0));
     let near = waiter_with_limit("near", TTL, "", 2);
     table.insert(&near, true, FIRST, at(0));
-    assert_eq!(table.take_due(at(5)).reads.len(), 1);
+    assert_eq!(table.take_due(at(5), true).reads.len(), 1);
     table.insert(&near, true, FIRST, at(250));
-    assert_eq!(table.take_due(at(300)).reads.len(), 2);
+    assert_eq!(table.take_due(at(300), true).reads.len(), 2);
 }
 
 #[test]
@@ -94,10 +110,12 @@ fn g5_early_claims_do_not_delay_the_heartbeat_of_a_short_ttl() {
     let (mut table, waiter) = (WaiterTable::default(), waiter("n", ms(300)));
     table.insert(&waiter, true, FIRST, at(0));
     assert_eq!(table.begin_poll(&waiter, at(1)), Poll::Heartbeat);
-    assert_eq!(table.take_due(at(60)).claims, [waiter.owner]);
-    assert_eq!(table.begin_poll(&waiter, at(60)), Poll::EarlyClaim);
+    assert_eq!(table.take_due(at(10), true).claims, [waiter.owner]);
+    assert_eq!(table.begin_poll(&waiter, at(10)), Poll::EarlyClaim);
     assert_eq!(table.miss_claim(&waiter, at(70)), ms(30));
-    assert_eq!(table.take_due(at(100)).claims, [waiter.owner]);
+    let read = table.take_due(at(90), true).reads.remove(0);
+    table.finish_read(&read, &LockSnapshot { queued: vec![waiter.owner], position: FIRST }, at(90));
+    assert_eq!(table.take_due(at(100), true).claims, [waiter.owner]);
     assert_eq!(table.begin_poll(&waiter, at(100)), Poll::Heartbeat);
 }
 
@@ -115,7 +133,7 @@ fn g4_a_read_wakes_waiters_that_left_the_queue_and_one_waiter_after_an_expiry() 
         let mut table = WaiterTable::default();
         table.insert(&first, true, Position::default(), at(0));
         table.insert(&second, false, Position::default(), at(0));
-        let reads = table.take_due(at(100)).reads;
+        let reads = table.take_due(at(100), true).reads;
         table.insert(&later, false, Position::default(), at(101));
         let position = Position { ahead, expires_in_ms };
         let snapshot = LockSnapshot { queued: queued.to_vec(), position };
@@ -129,7 +147,7 @@ fn a_queue_that_rarely_moves_is_read_less_often() {
         let mut table = WaiterTable::default();
         let position = |ahead| Position { ahead, ..FIRST };
         table.insert(&waiter("n", TTL), false, position(30), at(0));
-        let reads = table.take_due(at(200)).reads;
+        let reads = table.take_due(at(200), true).reads;
         let snapshot = LockSnapshot { queued: Vec::new(), position: position(ahead) };
         table.finish_read(&reads[0], &snapshot, at(200));
         assert_eq!(table.next_due_at(), Some(at(due_at)));

@@ -60,7 +60,7 @@ async fn g5_an_early_claim_writes_nothing_until_the_lock_is_reserved() {
         let (now, position) =
             (clock::Instant::now(), Position { ahead: 0, expires_in_ms: 600_000 });
         table.insert(&waiting, true, position, now);
-        assert_eq!(table.take_due(now.plus(ms(5))).claims, [waiting.owner]);
+        assert_eq!(table.take_due(now.plus(ms(5)), true).claims, [waiting.owner]);
         *other.inner.monitor.waiters() = table;
         other.inner.acquire(&waiting, AcquireMode::Poll).await.unwrap()
     };

@@ -44,7 +44,7 @@ fn without_primary(timeout: u64, job_wait: u64, outage: Range<u64>) -> (u128, St
     let mut event = Event::Started { jitter: 0.0 };
     for _ in 0..MAX_STEPS {
         let is_down = (at(outage.start)..at(outage.end)).contains(&now);
-        wait.set_known_outage(is_down.then(|| Error::unavailable("no primary")));
+        wait.set_known_outage(is_down.then(|| Error::unavailable("no primary")), now);
         (event, now) = match wait.handle(event, now) {
             Action::Wait(_, until) => (Event::Timer, until),
             Action::Fail(error) => return (at(0).until(now).as_millis(), error.to_string()),
@@ -64,6 +64,8 @@ fn g4_a_call_that_cannot_be_sent_ends_at_its_timeout_but_a_job_waits() {
         (0, 30_000, 0..60_000, 30_000, "no primary"),
         // With a new primary, the request is in flight, and gets its whole time.
         (1_000, 0, 0..900, 10_000, "raise request_timeout"),
+        // A planned switch doesn't fail a call that is already waiting for a slow reply.
+        (0, 0, 1_900..2_800, 10_000, "raise request_timeout"),
     ] {
         let (ended, error) = without_primary(timeout, job_wait, outage);
         assert!(ended == end && error.contains(cause), "{timeout}: {ended} ms, {error}");
