@@ -120,7 +120,9 @@ impl LockMonitor {
                 Ok(snapshots) => snapshots,
                 Err(error) => {
                     tracing::debug!(%error, "cannot read the queues");
-                    return self.fall_back_to_polls(&due).await;
+                    // Only their own requests tell waiters of an outage. The pause limits those.
+                    due.iter().for_each(|read| self.wake(&read.name, read.owners.clone()));
+                    return sleep(READ_INTERVAL).await;
                 }
             };
             for read in reads {
@@ -129,15 +131,6 @@ impl LockMonitor {
                 self.wake(&read.name, to_wake);
             }
         }
-    }
-
-    /// Wakes the waiters of failed reads, because only their own requests tell them of an outage.
-    async fn fall_back_to_polls(&self, reads: &[Read]) {
-        for read in reads {
-            self.wake(&read.name, read.owners.clone());
-        }
-        // The pause limits the polls if only reads fail.
-        sleep(READ_INTERVAL).await;
     }
 
     async fn read_queues(
