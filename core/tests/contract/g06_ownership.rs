@@ -104,10 +104,10 @@ async fn g6_inspect_shows_holder_and_queue(fixture: Fixture) {
     assert_eq!((info.name.as_str(), info.state), ("a", LockState::Held));
     assert_eq!((info.owner, info.token), (Some(holder.owner()), Some(holder.token())));
     assert_eq!(info.metadata.as_deref(), Some("the: holder"));
+    assert!(info.held.unwrap() >= ms(20) && info.held.unwrap() < ms(20_000));
     if fixture.has_session_leases() {
-        assert_eq!((info.held, info.ttl_left), (None, None));
+        assert_eq!(info.ttl_left, None);
     } else {
-        assert!(info.held.unwrap() >= ms(20) && info.held.unwrap() < ms(20_000));
         let left = info.ttl_left.unwrap();
         assert!(left <= ms(30_000) && left > ms(10_000), "{left:?}");
     }
