@@ -174,7 +174,8 @@ import signal, sys, time
 signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
 with product_locked():
     print("working", flush=True)
-    time.sleep(60)
+    while True:  # a signal just before a sleep is only handled after it
+        time.sleep(0.05)
 """
 RELEASE_1 = """
 import redis
