@@ -297,11 +297,20 @@ fn g1_only_a_block_keeps_its_key_after_a_flush_or_after_it_was_told() {
     for (is_in_block, after_flush, request) in [(true, Kept, "renew"), (false, Clearing, "")] {
         let (mut flushed, mut told) = (lease_in(Held), lease_in(RunningOut));
         (flushed.is_in_block, told.is_in_block) = (is_in_block, is_in_block);
-        flushed.handle(Event::Flushed, at(2_000));
+        flushed.handle(Event::of_loss(RenewReply::Flushed), at(2_000));
         assert_eq!(flushed.state(), after_flush);
         told.outlasts_loss = true;
         told.handle(Event::Told, at(2_000));
         assert_eq!(effects(&mut told, Event::Timer, 10_000), request);
+    }
+}
+
+#[test]
+fn a_postponed_retry_only_schedules_a_lease_that_has_its_lock() {
+    for state in [Held, Kept, Releasing, Released] {
+        let mut lease = lease_in(state);
+        lease.handle(Event::RetryPostponed(at(4_321)), at(2_000));
+        assert_eq!(lease.due == at(4_321), state.has_lock(), "{state:?}");
     }
 }
 
