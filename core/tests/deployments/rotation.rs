@@ -170,6 +170,15 @@ async fn g2_mongodb_is_asked_again_at_once_after_it_has_rejected_a_password() {
         result.is_err_and(|error| error.kind() == ErrorKind::AuthFailed)
     })
     .await;
+    // The rejected pool has no primary, but that isn't the cause, even if a login takes over a second.
+    proxy.delay(ms(300));
+    wait_until("a slow rejection", || async {
+        let error = lock(&client, "other", ms(60_000)).try_acquire().await.unwrap_err();
+        assert!(!error.to_string().contains("no reachable primary"), "{error}");
+        error.kind() == ErrorKind::AuthFailed
+    })
+    .await;
+    proxy.delay(ms(0));
     block_in_place(|| server.admin(doc! { "updateUser": "app", "pwd": password }));
     wait_until("a renewal", || async { held.renew().await.is_ok() }).await;
 }

@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
-use mongodb::ServerType;
 use mongodb::event::EventHandler;
 use mongodb::event::sdam::{SdamEvent, TopologyDescription};
 use mongodb::options::ClientOptions;
+use mongodb::{ServerType, error::ErrorKind::Authentication};
 
 use crate::mutex::Mutex;
 
@@ -42,6 +42,8 @@ fn describe_without_primary(topology: &TopologyDescription) -> Option<String> {
     for server in topology.servers().values() {
         let state = match (server.server_type(), server.error()) {
             (ServerType::RsPrimary | ServerType::Standalone, _) => return None,
+            // This server was chosen for a request, and that request's error names the cause.
+            (_, Some(error)) if matches!(*error.kind, Authentication { .. }) => return None,
             (_, Some(error)) => error.kind.to_string(),
             // The driver hasn't heard from this server yet.
             (ServerType::Unknown, None) => continue,
