@@ -192,6 +192,7 @@ def test_g7_an_exit_at_term_leaves_no_lock(name: str, takes_both: bool, is_waiti
     source = replaced(both if takes_both else redis_lock() + NEW, own) + UNTIL_TERM
     name = f"lock:{name}"
     with fencelock.connect(url, prefix="") as client, ExitStack() as rival:
+        client.lock(name).acquire().release()  # outlasts the grace period of a new server
         if is_waiting:
             rival.enter_context(client.lock(name))
         with Program(source) as program:
