@@ -63,7 +63,7 @@ fn g4_the_first_waiter_asks_after_a_sixteenth_of_its_wait_and_only_claims_in_its
 }
 
 #[test]
-fn g4_a_waiter_only_reads_while_writes_are_slow_and_repeats_a_late_read_in_time() {
+fn g4_a_waiter_only_reads_while_writes_lag_and_repeats_a_late_read_in_time() {
     let mut table = WaiterTable::default();
     table.insert(&waiter("n", TTL), true, FIRST, at(0));
     let due = table.take_due(at(5), false);
