@@ -14,14 +14,17 @@ use crate::common::{
 
 on_each_backend!(
     g7_a_fair_crowd_has_two_entries_on_the_backend_and_leaves_nothing,
-    g5_a_crowd_is_served_in_the_order_of_its_calls,
-    g5_a_lone_caller_gets_its_turn_next_to_a_fair_crowd,
     g5_one_of_a_crowd_of_tries_wins,
     readers_and_permits_fill_the_lock,
     a_timeout_counts_the_local_waiters_ahead,
     g7_close_ends_local_waits,
-    g5_each_of_many_clients_gets_its_turns,
     a_crowd_on_many_names_is_served,
+    #[ignore = "slow: make test-core"]
+    g5_a_crowd_is_served_in_the_order_of_its_calls_slow,
+    #[ignore = "slow: make test-core"]
+    g5_a_lone_caller_gets_its_turn_next_to_a_fair_crowd_slow,
+    #[ignore = "slow: make test-core"]
+    g5_each_of_many_clients_gets_its_turns_slow,
     #[ignore = "slow: make test-core"]
     a_backlog_of_first_requests_holds_up_no_release_slow,
     #[ignore = "slow: make test-core"]
@@ -79,7 +82,7 @@ async fn g7_a_fair_crowd_has_two_entries_on_the_backend_and_leaves_nothing(fixtu
     let _lease = expect_soon("the lock", client.lock("a").unwrap().acquire()).await.unwrap();
 }
 
-async fn g5_a_crowd_is_served_in_the_order_of_its_calls(fixture: Fixture) {
+async fn g5_a_crowd_is_served_in_the_order_of_its_calls_slow(fixture: Fixture) {
     let lock = fixture.lock("a", ms(30_000)).await;
     let turn = async |task| (serve(vec![task]).await[0], Instant::now());
     wait_until("a round in order", || async {
@@ -96,7 +99,7 @@ async fn g5_a_crowd_is_served_in_the_order_of_its_calls(fixture: Fixture) {
     .await;
 }
 
-async fn g5_a_lone_caller_gets_its_turn_next_to_a_fair_crowd(fixture: Fixture) {
+async fn g5_a_lone_caller_gets_its_turn_next_to_a_fair_crowd_slow(fixture: Fixture) {
     let (client, other) = (fixture.client().await, fixture.client().await);
     let holder = lock(&other, "a", ms(30_000)).acquire().await.unwrap();
     let mut crowd = crowd(&fair_lock(&client, "a"), 5_000);
@@ -114,7 +117,7 @@ async fn g5_a_lone_caller_gets_its_turn_next_to_a_fair_crowd(fixture: Fixture) {
     client.close().await;
 }
 
-async fn g5_each_of_many_clients_gets_its_turns(fixture: Fixture) {
+async fn g5_each_of_many_clients_gets_its_turns_slow(fixture: Fixture) {
     let mut locks = Vec::new();
     for _ in 0..16 {
         locks.push(fixture.lock("a", ms(30_000)).await);

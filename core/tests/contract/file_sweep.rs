@@ -83,22 +83,34 @@ async fn g7_clients_that_only_acquire_once_get_past_the_files_that_stay() {
 }
 
 #[tokio::test]
-async fn g1_holders_cooldowns_and_waiters_keep_their_files() {
+async fn g1_holders_and_cooldowns_keep_their_files() {
     let fixture = Fixture::file();
     let (client, other) = (fixture.client().await, fixture.client().await);
     let lease = lock(&client, "held", LONG).acquire().await.unwrap();
     run_job(&client, "cooling", LONG).await;
+    let before = files(&fixture);
+    use_directory(&other, 100).await;
+    assert_eq!((before.len(), files(&fixture)), (2, before));
+    for name in ["held", "cooling"] {
+        assert!(is_taken(lock(&other, name, LONG).try_acquire().await), "{name}");
+    }
+    lease.release().await.unwrap();
+}
+
+/// The waiter isn't polled during the sweeps, so they must end before it loses its place.
+#[tokio::test]
+#[ignore = "slow: make test-core"]
+async fn g1_a_waiter_keeps_the_file_of_a_killed_holder_slow() {
+    let fixture = Fixture::file();
+    let (client, other) = (fixture.client().await, fixture.client().await);
     let mut holder = OtherProcess::start(&fixture.url);
     holder.acquire("awaited", LONG);
     let waiter = spawn_waiter(&client, &lock(&client, "awaited", LONG)).await;
     let before = files(&fixture);
     drop(holder);
     use_directory(&other, 100).await;
-    assert_eq!((before.len(), files(&fixture)), (3, before));
-    for name in ["held", "cooling", "awaited"] {
-        assert!(is_taken(lock(&other, name, LONG).try_acquire().await), "{name}");
-    }
-    lease.release().await.unwrap();
+    assert_eq!((before.len(), files(&fixture)), (1, before));
+    assert!(is_taken(lock(&other, "awaited", LONG).try_acquire().await));
     waiter.abort();
 }
 

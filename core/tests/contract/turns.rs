@@ -34,7 +34,7 @@ on_servers!(
     g6_concurrent_releases_spare_the_successor,
     g3_a_forced_release_ends_the_successor_and_skips_its_block,
     g6_the_token_of_a_successor_ends_its_turn,
-    g5_a_lone_caller_waits_for_two_turns_of_a_crowd_at_most,
+    g5_a_lone_caller_waits_for_two_turns_of_a_crowd_at_most_slow,
     g4_a_successor_that_is_never_polled_blocks_no_other,
     g2_a_successor_is_renewed_until_its_own_max_hold_slow,
     g12_a_successor_travels_and_the_other_callers_wait,
@@ -270,7 +270,7 @@ async fn g6_the_token_of_a_successor_ends_its_turn(fixture: Fixture) {
     }
 }
 
-async fn g5_a_lone_caller_waits_for_two_turns_of_a_crowd_at_most(fixture: Fixture) {
+async fn g5_a_lone_caller_waits_for_two_turns_of_a_crowd_at_most_slow(fixture: Fixture) {
     if !fixture.orders_clients() {
         return;
     }

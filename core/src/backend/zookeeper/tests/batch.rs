@@ -96,8 +96,8 @@ async fn g4_inspect_lists_without_waiting_for_the_sync() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a server: make test-core"]
-async fn g4_long_names_never_exceed_the_size_of_a_request() {
+#[ignore = "slow: make test-core"]
+async fn g4_long_names_never_exceed_the_size_of_a_request_slow() {
     let fixture = Fixture::new().await;
     // Percent-encoding triples the length of these names.
     let leases = fixture.hold_many(&"/".repeat(1000), 400).await;

@@ -84,9 +84,10 @@ impl Fixture {
     }
 }
 
+/// The second round must come within 5 s, because the client then removes the idle directories.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a server: make test-core"]
-async fn g4_new_names_cost_two_requests_and_known_names_three() {
+#[ignore = "slow: make test-core"]
+async fn g4_new_names_cost_two_requests_and_known_names_three_slow() {
     let fixture = Fixture::for_cart("curator", false).await;
     let names = Vec::from_iter((0..500).map(|number| format!("product/{number:04}")));
     let cart = cart_with_limit(1, &names);

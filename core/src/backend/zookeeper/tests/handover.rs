@@ -198,15 +198,25 @@ async fn g6_a_release_with_a_marker_reports_a_loss_and_needs_no_permission_to_cr
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a server: make test-core"]
 async fn g8_a_repeated_batch_reports_a_loss_although_it_fails_at_a_marker() {
-    let fixture = Fixture::new().await;
-    let name = Name::new("other").unwrap();
-    let unmarked = Arc::new(LockRequest { name, ..Arc::into_inner(waiter(TTL)).unwrap() });
-    let first = (unmarked.clone(), expect_granted(fixture.enqueue(&unmarked).await));
-    let (marked, token) = hold_after_a_wait(&fixture, &fixture.zookeeper).await;
-    fixture.delete_node_of(&marked).await;
-    fixture.raw.delete(&fixture.directory(), None).await.unwrap();
-    fixture.proxy.once(Frame::Reply(Op::Multi), Action::Close);
-    assert!(!fixture.zookeeper.release_batch(vec![first, (marked.clone(), token)]).await.unwrap());
-    assert_eq!(fixture.release(&marked).await, ReleaseReply::Lost);
-    assert_eq!(fixture.release(&unmarked).await, ReleaseReply::Released);
+    wait_until("a round in which the batch finds the loss", || async {
+        let fixture = Fixture::new().await;
+        let unmarked = waiter_for("other");
+        let first = (unmarked.clone(), expect_granted(fixture.enqueue(&unmarked).await));
+        let (marked, token) = hold_after_a_wait(&fixture, &fixture.zookeeper).await;
+        let node = fixture.zookeeper.inner.nodes.lock()[&marked.owner].clone();
+        fixture.delete_node_of(&marked).await;
+        fixture.raw.delete(&fixture.directory(), None).await.unwrap();
+        fixture.proxy.once(Frame::Reply(Op::Multi), Action::Close);
+        let batch = fixture.zookeeper.release_batch(vec![first, (marked.clone(), token)]);
+        let is_released = batch.await.unwrap();
+        // On a busy machine, the lease's watch can report the loss first. The batch then lacks the node.
+        if node.is_deleted_externally() {
+            return false;
+        }
+        assert!(!is_released);
+        assert_eq!(fixture.release(&marked).await, ReleaseReply::Lost);
+        assert_eq!(fixture.release(&unmarked).await, ReleaseReply::Released);
+        true
+    })
+    .await;
 }
