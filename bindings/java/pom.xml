@@ -89,8 +89,9 @@
             <!-- Without the first option, Java warns about native libraries. The others make short programs faster. -->
             <argLine>--enable-native-access=ALL-UNNAMED -XX:TieredStopAtLevel=1 -XX:+UseSerialGC</argLine>
             <trimStackTrace>false</trimStackTrace>
-            <!-- A test that hangs has its own timeout. This one ends tests that ignore interrupts. -->
-            <forkedProcessTimeoutInSeconds>900</forkedProcessTimeoutInSeconds>
+            <!-- A test that hangs has its own timeout. This one ends tests that ignore interrupts.
+                 It covers all tests of a module, so it must leave room for a busy machine. -->
+            <forkedProcessTimeoutInSeconds>3600</forkedProcessTimeoutInSeconds>
             <reportsDirectory>${test.reports}</reportsDirectory>
             <statelessTestsetReporter
                 implementation="org.apache.maven.plugin.surefire.extensions.junit5.JUnit5Xml30StatelessReporter">

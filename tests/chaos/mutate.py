@@ -50,7 +50,7 @@ QUORUM_SELECTIONS = [
 # The simulator must catch the mutants with this prefix, within this many seeds.
 SIMULATED = "simulated: "
 MAX_SEEDS = 20_000
-# The list `QUICK_SEEDS` in this file must have the first failing seed of each of those mutants.
+# The tests in this file must run the first failing seed of each of those mutants.
 SEEDS_FILE = "tests/sim/tests/seeds.rs"
 # Other mutants get this many seeds if no test catches them.
 LAST_RESORT_SEEDS = 2_000
@@ -95,12 +95,16 @@ MUTANTS = [
 ]
 
 
-def read_quick_seeds() -> set[int]:
-    """Returns the seeds that `make test` simulates."""
-    found = re.search(r"const QUICK_SEEDS:[^=]*=([^;]*);", (ROOT / SEEDS_FILE).read_text())
+def read_numbers(constant: str) -> list[int]:
+    found = re.search(rf"const {constant}:[^=]*=([^;]*);", (ROOT / SEEDS_FILE).read_text())
     if not found:
-        sys.exit(f"{SEEDS_FILE} has no list QUICK_SEEDS")
-    return {int(seed) for seed in re.findall(r"\d[\d_]*", found[1])}
+        sys.exit(f"{SEEDS_FILE} has no constant {constant}")
+    return [int(number) for number in re.findall(r"\d[\d_]*", found[1])]
+
+
+def read_fixed_seeds() -> set[int]:
+    """Returns the seeds that `make test-all` simulates."""
+    return {*range(*read_numbers("SEED_COUNT")), *read_numbers("LATER_SEEDS")}
 
 
 def copy_work_tree() -> None:
@@ -193,7 +197,7 @@ def check_applies(mutants: list[Mutant]) -> list[str]:
     return problems
 
 
-def check_caught(mutants: list[Mutant], quick_seeds: set[int]) -> list[str]:
+def check_caught(mutants: list[Mutant], fixed_seeds: set[int]) -> list[str]:
     copy_work_tree()
     timeouts: dict[str, float] = {}
     for selection in [selection for mutant in mutants for selection in mutant.selections()]:
@@ -226,8 +230,8 @@ def check_caught(mutants: list[Mutant], quick_seeds: set[int]) -> list[str]:
         if first_failing_seed(1, first=seed):
             return [*problems, f"SEED={seed} fails without any mutant"]
     for name, (seed, _) in failures.items():
-        if name.startswith(SIMULATED) and seed not in quick_seeds:
-            problems.append(f"{name}: add the seed {seed} to QUICK_SEEDS in {SEEDS_FILE}")
+        if name.startswith(SIMULATED) and seed not in fixed_seeds:
+            problems.append(f"{name}: add the seed {seed} to LATER_SEEDS in {SEEDS_FILE}")
     print_table(failures)
     return problems
 
@@ -240,10 +244,10 @@ def main() -> None:
     mutants = [m for m in MUTANTS if any(word in m.name for word in options.words or [""])]
     if not mutants:
         sys.exit(f"no mutant matches {options.words}")
-    quick_seeds = read_quick_seeds()
+    fixed_seeds = read_fixed_seeds()
     problems = check_applies(mutants)
     if not problems and not options.check:
-        problems = check_caught(mutants, quick_seeds)
+        problems = check_caught(mutants, fixed_seeds)
     print("\n".join([*problems, f"{len(mutants)} mutants, {len(problems)} problems"]))
     sys.exit(bool(problems))
 

@@ -1,5 +1,6 @@
 """Fixtures: every contract test runs on each backend."""
 
+import gc
 import os
 import re
 import signal
@@ -47,6 +48,11 @@ def pytest_itemcollected(item: pytest.Function) -> None:
     parameters = item.callspec.params.values() if hasattr(item, "callspec") else ()
     if any(store in parameters for store in SLOW_STORES):
         item.add_marker(pytest.mark.slow)
+
+
+def pytest_collection_finish() -> None:
+    # Many tests call the collector, which would otherwise visit all imported libraries each time.
+    gc.freeze()
 
 
 def skip_or_fail(reason: str) -> NoReturn:

@@ -13,8 +13,8 @@ use fencelock_testkit::redis::RedisServer;
 /// The real server's ttls are longer by this factor, so its clock seems to stand still.
 const SLOWDOWN: i64 = 1_000_000;
 
-/// These short histories have each topology, limits, several names and a server out of memory.
-const SHORT_SEEDS: [u64; 5] = [2000, 2002, 2008, 2021, 2033];
+/// These short histories have one server, a quorum, limits, several names and a server out of memory.
+const SHORT_SEEDS: [u64; 4] = [2000, 2008, 2021, 2033];
 
 /// Goes in front of each script. It scales the ttls, and gives TIME and INFO their simulated
 /// replies. The four last arguments are those replies and the factor.

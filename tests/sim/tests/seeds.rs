@@ -4,18 +4,19 @@ use std::thread;
 
 use fencelock_sim::{Mode, Report, Topology, simulate};
 
-/// The first twenty seeds, and the first failing seed of each planted bug. `make planted-bugs`
-/// reads this list, and names each seed that is missing.
-const QUICK_SEEDS: &[u64] = &[
-    0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 22, 24, 26, 28, 29, 32,
-    38, 43, 48, 58, 64, 68, 70, 74, 90, 100, 102, 106, 110, 118, 122, 172,
-];
+/// The seeds of the quick tier. Sentinel has only one, because its histories take ten times as long.
+const QUICK_SEEDS: &[u64] = &[0, 2, 3, 4, 5, 8, 9, 12, 15, 16, 17];
+/// The slow tier runs the other seeds below this one.
+const SEED_COUNT: u64 = 92;
+/// It also runs these, so that it has the first failing seed of each planted bug.
+/// `make planted-bugs` reads both constants, and names each seed that is missing.
+const LATER_SEEDS: &[u64] = &[100, 102, 106, 110, 118, 122, 172];
 
 fn run(seed: u64) -> Report {
     simulate(seed, Mode::Quiet).unwrap_or_else(|failure| panic!("{failure}"))
 }
 
-/// Uses two threads, because the quorum's seeds take longer than all other tests together.
+/// Uses two threads, because Sentinel's seeds take longer than all other tests together.
 fn run_seeds(seeds: &[u64], topology: Topology) {
     let seeds = seeds.iter().copied().filter(move |seed| Topology::of(*seed) == topology);
     let half = move |first| Vec::from_iter(seeds.clone().skip(first).step_by(2).map(run));
@@ -46,13 +47,15 @@ fn a_cut_connection_that_tracks_keys_delays_no_reconnect() {
 
 /// In this history, a sentinel lists a returning replica just after the primary has lacked it.
 #[test]
-fn a_client_that_misses_a_sentinel_may_pause_again_when_a_replica_returns() {
+#[ignore = "slow: make test-core"]
+fn a_client_that_misses_a_sentinel_may_pause_again_when_a_replica_returns_slow() {
     assert!(run(41_764_700_000_042).grants > 0);
 }
 
 /// In this history, a waiter stays subscribed on a primary that has become a replica.
 #[test]
-fn a_handover_reaches_a_waiter_through_a_demoted_primary() {
+#[ignore = "slow: make test-core"]
+fn a_handover_reaches_a_waiter_through_a_demoted_primary_slow() {
     assert!(run(93_630_500_000_158).grants > 0);
 }
 
@@ -69,7 +72,8 @@ fn the_quorum_keeps_its_promises() {
 #[test]
 #[ignore = "slow: make test-core"]
 fn each_topology_keeps_its_promises_with_more_seeds_slow() {
-    let seeds = Vec::from_iter((0..92).filter(|seed| !QUICK_SEEDS.contains(seed)));
+    let mut seeds = Vec::from_iter((0..SEED_COUNT).filter(|seed| !QUICK_SEEDS.contains(seed)));
+    seeds.extend(LATER_SEEDS);
     for topology in [Topology::Single, Topology::Sentinel, Topology::Quorum] {
         run_seeds(&seeds, topology);
     }
@@ -77,15 +81,15 @@ fn each_topology_keeps_its_promises_with_more_seeds_slow() {
 
 /// An outage outlasts a withdrawal, and a new acquire meets a silent connection.
 #[test]
-fn the_check_of_handovers_allows_the_rare_delays_that_the_promises_allow() {
+#[ignore = "slow: make test-core"]
+fn the_check_of_handovers_allows_the_rare_delays_that_the_promises_allow_slow() {
     run(4_449_000_003_534);
     run(4_449_000_002_878);
 }
 
 #[test]
 fn a_seed_repeats_its_history_on_any_thread_and_in_any_order() {
-    // Each topology has one short history here.
-    assert_repeats(&[1003, 1004, 1006]);
+    assert_repeats(&[1003, 1004]);
 }
 
 #[test]

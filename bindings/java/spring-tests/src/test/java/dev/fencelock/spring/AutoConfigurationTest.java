@@ -74,6 +74,7 @@ class AutoConfigurationTest {
 
     /** Hides all optional libraries from the application. */
     @Test
+    @Tag("slow")
     void noOtherLibraryIsNeeded() throws Exception {
         List<URL> urls = new ArrayList<>();
         for (String file : System.getProperty("java.class.path").split(File.pathSeparator)) {

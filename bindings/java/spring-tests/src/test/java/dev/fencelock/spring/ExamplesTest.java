@@ -8,11 +8,13 @@ import java.lang.reflect.Method;
 import java.nio.file.Path;
 import java.util.Arrays;
 import java.util.List;
+import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.springframework.integration.support.locks.LockRegistry;
 
 /** Compiles and runs the files of examples/java that belong to no Maven project. */
+@Tag("slow")
 class ExamplesTest {
     @TempDir
     Path folder;

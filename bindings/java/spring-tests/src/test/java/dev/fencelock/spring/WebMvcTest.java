@@ -197,6 +197,7 @@ class WebMvcTest {
     }
 
     @Test
+    @Tag("slow")
     void aFenceOnABrokenConnectionFailsTheRequestLikeAnyOtherStatement() throws IOException {
         try (Database database = new Database("h2")) {
             app.with(App.JDBC).set("spring.datasource.url=" + database.url, "logging.level.root=off");
