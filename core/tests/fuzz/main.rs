@@ -1,8 +1,8 @@
 //! Feeds mutated URLs, names, stored values and replies to the public API.
 //!
 //! No input may cause a panic or a hang, use much memory, or put a password in an error or a log
-//! line. Each test runs a few fixed seeds. `FUZZ_SECONDS=n` runs new seeds instead, and `SEED=n`
-//! runs only one.
+//! line. Each test runs a few fixed seeds, or a quarter of them in the quick tier. `FUZZ_SECONDS=n`
+//! runs new seeds instead, and `SEED=n` runs only one.
 
 #![cfg(all(
     feature = "memory",
@@ -50,12 +50,14 @@ async fn fuzz(fixed_seeds: u64, mut case: impl AsyncFnMut(&mut Rng)) {
     let _turn = TURN.lock().await;
     record_panics_and_logs();
     let variable = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
+    let is_quick = std::env::var("FENCELOCK_TEST_TIER").as_deref() == Ok("quick");
     let start = Instant::now();
     let seeds: Box<dyn Iterator<Item = u64>> = match (variable("SEED"), variable("FUZZ_SECONDS")) {
         (Some(seed), _) => Box::new([seed].into_iter()),
         (None, Some(seconds)) => Box::new(
             (fastrand::u64(..1 << 48)..).take_while(move |_| start.elapsed().as_secs() < seconds),
         ),
+        (None, None) if is_quick => Box::new(0..fixed_seeds.div_ceil(4)),
         (None, None) => Box::new(0..fixed_seeds),
     };
     let mut count = 0;

@@ -4,8 +4,8 @@ use std::thread;
 
 use fencelock_sim::{Mode, Report, Topology, simulate};
 
-/// The seeds of the quick tier. Sentinel has only one, because its histories take ten times as long.
-const QUICK_SEEDS: &[u64] = &[0, 2, 3, 4, 5, 8, 9, 12, 15, 16, 17];
+/// The seeds of the quick tier. Sentinel has only one, because its histories take the longest.
+const QUICK_SEEDS: &[u64] = &[0, 3, 4, 5, 8, 9, 12, 15, 16, 17, 22];
 /// The slow tier runs the other seeds below this one.
 const SEED_COUNT: u64 = 92;
 /// It also runs these, so that it has the first failing seed of each planted bug.
